@@ -43,6 +43,16 @@ groups:
           description: >-
             That caller's calls fail, and those of others are answered. `quaestor explain {{ $labels.service }}` names it.
 
+      - alert: QuaestorQueueMisplaced
+        expr: max without (problem) (quaestor_service_problem{problem=~"two_queues|idle_slots"}) == 1
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.service }} at {{ $labels.instance }} has two queues, or leaves slots idle"
+          description: >-
+            A firewall or a long way lies between its queue, its clients and its members.
+            `quaestor explain {{ $labels.service }}` says where.
+
       - alert: QuaestorMemberGivenUp
         expr: quaestor_member_state{state="failed"} == 1
         for: 1m

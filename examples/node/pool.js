@@ -87,7 +87,7 @@ class Pool {
   #timer;
   #surveyedAt = -Infinity;
 
-  // All clients must name the same balancers. `Stub` is the service's client class, and `options` are gRPC's.
+  // Name all balancers of the cluster. `Stub` is the service's client class, and `options` are gRPC's.
   // With `background`, here or for one call, a call takes only a slot that no other wants.
   constructor(service, Stub, balancers, { credentials, balancerCredentials, options, background = false } = {}) {
     if (!Array.isArray(balancers) || !balancers.length || !balancers.every((each) => /.:\d+$/.test(each))) {
@@ -316,7 +316,12 @@ class Pool {
     Object.assign(link, { quietTicks: 0, hasAnswered: true });
     this.#trouble = '';
     this.#unheard = [];
-    if (response.takesReceipts) Object.assign(link, { isCutOff: response.isCutOff, obstacle: response.obstacle });
+    if (response.takesReceipts) {
+      Object.assign(link, { isCutOff: response.isCutOff, obstacle: response.obstacle });
+      // The first has the queue. The others would relay the stream to it.
+      const rank = ({ address }) => [...response.queueBalancers, address].indexOf(address);
+      this.#balancers.sort((a, b) => rank(a) - rank(b));
+    }
     if (response.wantsPing) {
       // A slot has lapsed, perhaps because its call went into a dead path.
       for (const { runsAt } of this.#calls.values()) this.#dropMember(runsAt);

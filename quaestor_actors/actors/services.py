@@ -25,6 +25,8 @@ class ServiceView:
     waiting: int | None = None
     """None without a queue."""
     longest_wait_s: float | None = None
+    queue_host: str | None = None
+    """The one that has its queue, if several share that."""
     totals: Row = Row()
     recent: Row = Row()
     trouble: Trouble | None = None
@@ -50,6 +52,10 @@ def merge_services(
         _merge(name, reported.get(name, ()), lengths.get(name, ()), tuple(offering.get(name, ())))
         for name in sorted({*reported, *lengths, *expected})
     ]
+
+
+def name_host(reports: Iterable[ServiceReport], host: str) -> list[ServiceReport]:
+    return [{**each, "host": host} for each in reports]
 
 
 def group_by_members(reports: Sequence[ServiceReport]) -> list[Sequence[ServiceReport]]:
@@ -84,6 +90,7 @@ def _merge(
         slots=sum(max(total for _, total in group) for group in slots) if slots else None,
         waiting=sum(waiting for _, waiting, _ in queues) if queues else None,
         longest_wait_s=max((wait_s for _, _, wait_s in queues), default=None),
+        queue_host=next((each["host"] for each in reports if each.get("is_holder")), None),
         totals=add_rows(Row(each["totals"]) for each in counting),
         recent=add_rows(Row(each["recent"]) for each in counting),
         trouble=min(troubles, key=lambda each: (each.cause is Cause.BAD_INPUT, each.since), default=None),

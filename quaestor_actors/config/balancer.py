@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
     from pathlib import Path
 
+    from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.core.configuration import Configuration
 
 _LOCATION_KEYS = frozenset(
@@ -104,6 +105,7 @@ class BalancerFile:
     service_places: Mapping[str, PlaceInFile]
     agents: tuple[AgentSection, ...]
     gateways: Mapping[str, ConfigSection[GatewayKeys]]
+    queue_hosts: Mapping[str, KeyEntry | None]
 
 
 def read_balancer_file(
@@ -143,7 +145,7 @@ def read_balancer_section(
     xds, xds_claims = read_xds(section, report)
     dns, dns_claims = read_dns(section, report)
     _check_ports(section, agents, report, (*metrics_claims, *xds_claims, *dns_claims))
-    services, service_places, gateways = read_services(section, report)
+    services, service_places, gateways, queue_hosts = read_services(section, report)
     spec = build_spec(
         BalancerSpec,
         section.keys,
@@ -168,6 +170,7 @@ def read_balancer_section(
         service_places=service_places,
         agents=agents,
         gateways=gateways,
+        queue_hosts=queue_hosts,
     )
 
 

@@ -52,7 +52,7 @@ from quaestor_actors.config.managed_etcd import EtcdAgent, read_etcd_agent, warn
 from quaestor_actors.config.notify import read_receivers
 from quaestor_actors.config.own_etcd import add_etcd_agent
 from quaestor_actors.config.servers import read_api, read_metrics
-from quaestor_actors.config.services import warn_of_unknown_services
+from quaestor_actors.config.services import resolve_queue_hosts, warn_of_unknown_services
 from quaestor_actors.config.store import build_store, warn_of_unused_stores
 from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile, locate_node
 from quaestor_actors.config.yaml.values import is_null
@@ -262,6 +262,11 @@ def _read_balancer(
     _check_balancer(agent, contents, context.report)
     sections = {} if contents is None else contents.gateways
     spec = mark_http_services(_build_balancer(agent, contents, context.ca_file), sections, agents)
+    named = {} if contents is None else contents.queue_hosts
+    resolved = (
+        resolve_queue_hosts(each, named.get(each.name), agent, context.hosts, context.report) for each in spec.services
+    )
+    spec = replace(spec, services=tuple(resolved))
     stores = () if contents is None else contents.stores
     gateways = build_gateways(
         sections,

@@ -23,7 +23,7 @@ from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.keys.agent import AgentKeys
-from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.core.location import join_address
 from quaestor_actors.core.probe import AUTO_PATH, HEALTH_PATHS, ProbeKind
 from quaestor_actors.util import records
 
@@ -95,7 +95,7 @@ def build_gateways(
             service=service,
             scope=scope,
             balancer=join_address(host, balancer.port),
-            balancer_tls=_build_balancer_tls(balancer),
+            balancer_tls=balancer.own_client_tls,
             member_tls=next(files, None),
         )
         yield replace(beside, section=_build_section(spec, section), agent_type=agent_type, place=section.place)
@@ -132,16 +132,6 @@ def _explain_name(name: str, agents: Sequence[AgentSection]) -> str:
     if any(each.agent_type.lower() == name.lower() for each in agents):
         return "another has that name; rename that one"
     return "that is no valid name; give the service a shorter, plain one" if find_name_error(name) else ""
-
-
-def _build_balancer_tls(balancer: BalancerSpec) -> ClientTls | None:
-    """With mutual TLS, the gateway shows the balancer's own certificate."""
-    if balancer.certificate is None:
-        return None
-    tls = ClientTls(ca_certificate_file=balancer.ca_certificate_file)
-    if not balancer.enforce_mutual_tls:
-        return tls
-    return replace(tls, client_certificate=balancer.certificate, client_private_key_file=balancer.private_key_file)
 
 
 def _build_argument(spec: GatewaySpec) -> str:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from difflib import get_close_matches
 from typing import TYPE_CHECKING, Final
 
+from quaestor_actors.config.agent_hosts import resolve_hosts
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_name
 from quaestor_actors.config.keys.sections import ConfigSection
@@ -15,24 +17,29 @@ from quaestor_actors.core.spec import ServiceSpec
 if TYPE_CHECKING:
     from collections.abc import Iterable, Mapping
 
+    from quaestor_actors.config.hosts import ConfiguredHosts
     from quaestor_actors.config.keys.agents import AgentSection
+    from quaestor_actors.config.keys.entries import KeyEntry
     from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 _TYPO_SIMILARITY: Final = 0.8
 """`Greter` and `Greeter` are more similar than this."""
 
+_QUEUE_KEYS: Final = frozenset({"maxWaitingCalls", "badInputSeconds", "queueHosts"})
 _GATEWAY_PACKAGES: Final = ("aiohttp", "httptools", "uvloop")
 
 
 def read_services(
     balancer: ConfigSection[LoadBalancerKeys], report: ConfigReport
-) -> tuple[tuple[ServiceSpec, ...], dict[str, PlaceInFile], dict[str, ConfigSection[GatewayKeys]]]:
-    """Return the services' settings, their places in the file, and their gateways.
+) -> tuple[
+    tuple[ServiceSpec, ...], dict[str, PlaceInFile], dict[str, ConfigSection[GatewayKeys]], dict[str, KeyEntry | None]
+]:
+    """Return the services' settings, their places in the file, their gateways, and their keys `queueHosts`.
 
     The settings are sorted by name, and services that have only default values are left out. Thus reordering the
     services, or writing out a default, does not count as a change of the configuration.
     """
-    services, places, gateways = [], {}, {}
+    services, places, gateways, queue_hosts = [], {}, {}, {}
     for name, place, section in sorted(balancer.read_named("services", BalancingKeys, report)):
         keys = section.keys
         if keys.affinity_key is not None and keys.same_host_first:
@@ -44,7 +51,7 @@ def read_services(
             report.add_error(section.locate_key("queue"), message)
         elif keys.queue and balancer.keys.frontends != 1:
             report.add_error(section.locate_key("queue"), "a queue is kept by one process; remove frontends")
-        for key in () if keys.queue else sorted(section.entries.keys() & {"maxWaitingCalls", "badInputSeconds"}):
+        for key in () if keys.queue else sorted(section.entries.keys() & _QUEUE_KEYS):
             report.warn(section.entries[key].key_place, "has no effect without queue: true")
         if "xdsRetries" in section.entries and balancer.lacks("xds"):
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
@@ -53,11 +60,27 @@ def read_services(
             gateways[name] = gateway
         if gateway and not keys.queue and "queue" not in section.invalid_keys:
             report.add_error(section.entries["gateway"].key_place, "needs the service's queue; add queue: true")
+        queue_hosts[name] = section.get_valid_entry("queueHosts")
         service = build_spec(ServiceSpec, keys, name=name)
         places[name] = place
         if service != ServiceSpec(name=name):
             services.append(service)
-    return tuple(services), places, gateways
+    return tuple(services), places, gateways, queue_hosts
+
+
+def resolve_queue_hosts(
+    service: ServiceSpec, entry: KeyEntry | None, balancer: AgentSection, hosts: ConfiguredHosts, report: ConfigReport
+) -> ServiceSpec:
+    """Return the service with its `queueHosts` as `clusterConfig` spells them. `balancer` is the agent."""
+    if entry is None:
+        return service
+    if not hosts.has_hosts_key:
+        report.add_error(entry.key_place, "clusterConfig has no hosts; add them there, or remove this")
+        return service
+    names = resolve_hosts(entry, service.queue_hosts, hosts, report)
+    for name in (each for each in names if balancer.hosts and each not in balancer.hosts):
+        report.add_error(entry.value_place, f"{name} runs no balancer; add it to the hosts of {balancer.agent_type}")
+    return replace(service, queue_hosts=names)
 
 
 def warn_of_unknown_services(

@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import field
+
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -67,6 +70,8 @@ class LocationCallCounts(WireMessage):
     """With a queue: its own, and those of the whole service."""
     kinds: tuple[KindCounts, ...] = ()
     """With a queue: its own calls by method or path, without bad input."""
+    former: Mapping[str, tuple[float, ...]] = field(default_factory=dict)
+    """With a queue: the pace of the same member's earlier processes, by the names of `kinds`."""
     has_bad_input: bool = False
     """A caller has lately sent some to the service, so `total` may count failures that are not the members'."""
     is_loading: bool = False

@@ -17,7 +17,7 @@ The seconds are None if only the member knows of the call.
 class ServiceReport(TypedDict):
     service: str
     host: str
-    """That of the balancer. It is empty until the report reaches the actor for the hosts."""
+    """That of the balancer. It is empty until the report is joined with those of other hosts."""
     is_alone: bool
     """No other balancer has its members."""
     is_shared: bool
@@ -31,8 +31,10 @@ class ServiceReport(TypedDict):
     recent: tuple[float, ...]
     trouble: tuple[str, float, str] | None
     """A `Trouble` of `core.balancing.service_health`."""
-    bad_input: NotRequired[tuple[str, float, str]]
-    """In the place of `trouble` for that cause, which hosts of 0.5.0 could not read."""
+    new_trouble: NotRequired[tuple[str, float, str]]
+    """In the place of `trouble` for a cause that hosts of 0.5.0 could not read."""
+    is_holder: NotRequired[bool]
+    """Of the balancers that share the service's queue, this one has it."""
     holders: tuple[Holder, ...]
     """Only on request, like the next."""
     history: bytes
@@ -40,4 +42,4 @@ class ServiceReport(TypedDict):
 
 
 def read_trouble(report: ServiceReport) -> tuple[str, float, str] | None:
-    return report["trouble"] or report.get("bad_input")
+    return report["trouble"] or report.get("new_trouble")

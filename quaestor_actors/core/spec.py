@@ -549,6 +549,8 @@ class ServiceSpec:
     """Whether it has a gateway, and no agent that is checked by gRPC. Nobody then tests its members for gRPC."""
     bad_input_s: float = 600.0
     """For how long a queue refuses an input that has cost processes. With 0, it holds back no input and no caller."""
+    queue_hosts: tuple[str, ...] = ()
+    """The hosts that may have its queue, best first. Empty for all."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -597,6 +599,18 @@ class BalancerSpec:
     """
     services: tuple[ServiceSpec, ...] = ()
     """The balancing settings of the services that do not use the defaults."""
+
+    @property
+    def own_client_tls(self) -> ClientTls | None:
+        """How gateways and other balancers connect to it. With mutual TLS, they show the balancer's own certificate."""
+        if self.certificate is None:
+            return None
+        is_mutual = self.enforce_mutual_tls
+        return ClientTls(
+            ca_certificate_file=self.ca_certificate_file,
+            client_certificate=self.certificate if is_mutual else None,
+            client_private_key_file=self.private_key_file if is_mutual else None,
+        )
 
     @property
     def queued_services(self) -> tuple[str, ...]:

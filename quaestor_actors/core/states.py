@@ -123,6 +123,8 @@ class LocationEventState(StrEnum):
     """The location is no longer ejected."""
     REJECTED = "rejected"
     """An xDS client rejects the service's resources."""
+    QUEUE = "queue"
+    """The service's queue has moved to the balancer at this address."""
 
 
 class PeerGroupEventState(StrEnum):

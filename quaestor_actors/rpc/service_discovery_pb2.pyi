@@ -250,7 +250,9 @@ class PollServiceResponse(_message.Message):
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
     @_builtins.property
     def queue_balancers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The addresses of the cluster's balancers, in the order in which to try them for that. Empty: there is only this one."""
+        """The addresses of the cluster's balancers, in the order in which to try them for that. It changes when the queue moves.
+        Empty: there is only this one.
+        """
 
     def __init__(
         self,
@@ -399,6 +401,7 @@ class SlotRequest(_message.Message):
     LEFT_MS_FIELD_NUMBER: _builtins.int
     INPUT_FIELD_NUMBER: _builtins.int
     IS_CUT_FIELD_NUMBER: _builtins.int
+    IS_RELAYED_FIELD_NUMBER: _builtins.int
     CLIENT_NAME_FIELD_NUMBER: _builtins.int
     METHOD_FIELD_NUMBER: _builtins.int
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -441,7 +444,7 @@ class SlotRequest(_message.Message):
     caller: _builtins.str
     """For a client that calls on behalf of others, such as a gateway. Each of them then has the turns and the limit of
     waiting calls that a client has. Give it with each request for the call, except that with `end`.
-    Such a client has no other work that could delay it, so it is asked for no receipt.
+    Such a client has no other work that could delay it, so its slots do not lapse for lack of a receipt.
     """
     patience_ms: _builtins.int
     """With `caller`: how long that has said that it waits for an answer. Unlike `timeout_ms`, it ends nothing, and only
@@ -457,6 +460,8 @@ class SlotRequest(_message.Message):
     """
     is_cut: _builtins.bool
     """With FAILED: the connection has broken, so the member may have crashed."""
+    is_relayed: _builtins.bool
+    """In a first request: a balancer relays this stream for a client, so it is not relayed again."""
     client_name: _builtins.str
     """The rest is only for the figures of the service, and for its log of calls.
     In a first request: the program, as `quaestor explain` shows it beside the client's address.
@@ -512,6 +517,7 @@ class SlotRequest(_message.Message):
         left_ms: _builtins.int = ...,
         input: _builtins.bytes = ...,
         is_cut: _builtins.bool = ...,
+        is_relayed: _builtins.bool = ...,
         client_name: _builtins.str = ...,
         method: _builtins.str = ...,
         request_id: _builtins.str = ...,
@@ -525,7 +531,7 @@ class SlotRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_relayed", b"is_relayed", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__place: _TypeAlias = _typing.Literal["place"]  # noqa: Y015
     _WhichOneofArgType__place: _TypeAlias = _typing.Literal["_place", b"_place"]  # noqa: Y015
@@ -556,6 +562,7 @@ class SlotResponse(_message.Message):
     OVERRUN_FIELD_NUMBER: _builtins.int
     UNPROVEN_MS_FIELD_NUMBER: _builtins.int
     IS_BAD_INPUT_FIELD_NUMBER: _builtins.int
+    QUEUE_BALANCERS_FIELD_NUMBER: _builtins.int
     call: _builtins.int
     address: _builtins.str
     """The member at which the call has its slot, as `host:port`."""
@@ -567,7 +574,7 @@ class SlotResponse(_message.Message):
     """
     wants_receipt: _builtins.bool
     """When it has a connection and is about to send the call, the client must repeat its request with this address as
-    `runs_at`. The slot then no longer lapses.
+    `runs_at`. The slot then no longer lapses. The balancer also learns from this how long a grant must last.
     """
     wants_ping: _builtins.bool
     """With `call` 0: this client has lost a slot, so it gets no further one until it has sent something."""
@@ -594,6 +601,10 @@ class SlotResponse(_message.Message):
     """
     is_bad_input: _builtins.bool
     """With `refusal`: the call's `input` has cost processes. Give its caller this text, and do not repeat it."""
+    @_builtins.property
+    def queue_balancers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
+
     def __init__(
         self,
         *,
@@ -611,10 +622,11 @@ class SlotResponse(_message.Message):
         overrun: _builtins.str = ...,
         unproven_ms: _builtins.int | None = ...,
         is_bad_input: _builtins.bool = ...,
+        queue_balancers: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "queue_balancers", b"queue_balancers", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__unproven_ms: _TypeAlias = _typing.Literal["unproven_ms"]  # noqa: Y015
     _WhichOneofArgType__unproven_ms: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms"]  # noqa: Y015

@@ -50,8 +50,12 @@ class ServiceDiscoveryGrpcStub:
     60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, it loses only
     its slots after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has no queue.
 
-    All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
-    pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
+    In a cluster with etcd, any balancer relays the stream to the one that has the queue. A client saves that detour
+    by using the first of `queue_balancers` that answers. When the queue moves, the stream ends with UNAVAILABLE.
+
+    Other balancers, and those of 0.5.0, relay nothing. All clients must then use the same one: the first that answers,
+    when their addresses are sorted as text. They pass over one that says `is_cut_off`, for as long as another offers
+    more members by `PollService`.
     """
 
 @_typing.type_check_only
@@ -76,8 +80,12 @@ class ServiceDiscoveryGrpcAsyncStub(ServiceDiscoveryGrpcStub):
     60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, it loses only
     its slots after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has no queue.
 
-    All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
-    pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
+    In a cluster with etcd, any balancer relays the stream to the one that has the queue. A client saves that detour
+    by using the first of `queue_balancers` that answers. When the queue moves, the stream ends with UNAVAILABLE.
+
+    Other balancers, and those of 0.5.0, relay nothing. All clients must then use the same one: the first that answers,
+    when their addresses are sorted as text. They pass over one that says `is_cut_off`, for as long as another offers
+    more members by `PollService`.
     """
 
 class ServiceDiscoveryGrpcServicer(metaclass=_abc_1.ABCMeta):
@@ -129,8 +137,12 @@ class ServiceDiscoveryGrpcServicer(metaclass=_abc_1.ABCMeta):
         60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, it loses only
         its slots after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has no queue.
 
-        All clients must use the same balancer: the first that answers, when their addresses are sorted as text. They
-        pass over one that says `is_cut_off`, for as long as another offers more members by `PollService`.
+        In a cluster with etcd, any balancer relays the stream to the one that has the queue. A client saves that detour
+        by using the first of `queue_balancers` that answers. When the queue moves, the stream ends with UNAVAILABLE.
+
+        Other balancers, and those of 0.5.0, relay nothing. All clients must then use the same one: the first that answers,
+        when their addresses are sorted as text. They pass over one that says `is_cut_off`, for as long as another offers
+        more members by `PollService`.
         """
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

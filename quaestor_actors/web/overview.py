@@ -19,7 +19,7 @@ from quaestor_actors.actors.messages.view import (
     map_loads_to_members,
 )
 from quaestor_actors.actors.problems import find_release_differences
-from quaestor_actors.actors.services import merge_services
+from quaestor_actors.actors.services import merge_services, name_host
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.states import ActorState, AgentPhase, ConfigurationOutcome
@@ -132,9 +132,9 @@ def build_overview(parts: Sequence[HostOverview], now: float) -> OverviewDataSec
     coordination = next((tree.coordination for tree in collect_current_trees(views).values()), None)
     differences = describe_differences(views) if len(views) > 1 else ()
     releases = find_release_differences(collect_current_trees(views))
-    measurements = [found for part in parts if (found := part.seen.measurement) is not None]
-    queues = [each for found in measurements for each in found.queues]
-    reports = [each for found in measurements for each in found.services]
+    measurements = {part.seen.view.name: found for part in parts if (found := part.seen.measurement) is not None}
+    queues = [each for found in measurements.values() for each in found.queues]
+    reports = [each for host, found in measurements.items() for each in name_host(found.services, host)]
     agents = [each for tree in collect_current_trees(views).values() for each in tree.agents] if reports else []
     services = merge_services(reports, queues, agents)
     problems = [

@@ -23,14 +23,17 @@ DEADLINE_S = 10.0
 class RunningBalancer:
     """A balancer, by default on a free port of 127.0.0.1; `close` checks that it has not crashed."""
 
-    def __init__(self, *, directory: Path | None = None, queue_balancers: Sequence[str] = (), **spec: Any) -> None:
+    def __init__(
+        self, *, directory: Path | None = None, queue_balancers: Sequence[str] = (), host: str = "", **spec: Any
+    ) -> None:
         self.heard = Heard()
         self.balancer = BalancerServer(
             BalancerSpec(**{"host_name": "127.0.0.1", "port": 0, **spec}),
             directory=directory,
             on_notice=self.heard,
             on_crash=self.heard.crash,
-            queue_balancers=queue_balancers,
+            queue_balancers={address: f"a{number}" for number, address in enumerate(queue_balancers, 1)},
+            host=host,
         )
         self.port = self.balancer.start()
         self._channel = grpc.insecure_channel(f"127.0.0.1:{self.port}")

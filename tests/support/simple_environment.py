@@ -329,6 +329,7 @@ class RecordingBalancer:
         self.answer_pool: Callable[[PoolQuestion], PoolAnswer] = lambda _: PoolAnswer()
         self._clock = world.clock
         self._spec = spec
+        self.places = SimpleNamespace(list_standings=tuple, end_round=lambda *_, **__: [])
         self._on_notice = on_notice
         world.balancers.append(self)
 

@@ -286,7 +286,7 @@ class Wire:
             self.end(Code.UNAVAILABLE, "")
         else:
             balancer.wires.append(self)
-            balancer.queues.serve(self)
+            self.read(partial(balancer.queues.handle, self))
 
     def _deliver(self, raw):
         self._listener(raw)

@@ -16,7 +16,7 @@ from quaestor_actors.actors.messages.balancer import BalancerChanged, ListXdsCli
 from quaestor_actors.actors.messages.calls import CallsReply, LiveCallsRequest
 from quaestor_actors.actors.messages.hosts import ForwardedRequest
 from quaestor_actors.actors.messages.loads import ALL_EJECTED_ADDRESSES, LoadsReply, LoadsRequest
-from quaestor_actors.actors.messages.offers import AskPools, OffersReply, OffersRequest
+from quaestor_actors.actors.messages.offers import AskBalancers, AskPools, OffersReply, OffersRequest
 from quaestor_actors.actors.messages.operator import XdsClientsReply
 from quaestor_actors.actors.messages.registry import RegistryChanged
 from quaestor_actors.actors.messages.supervision import StopActor
@@ -31,6 +31,7 @@ from quaestor_actors.adapters.balancing.balancer import (
 from quaestor_actors.adapters.machine.descriptors import PollableQueue
 from quaestor_actors.adapters.records.call_log import encode_call
 from quaestor_actors.core.balancing.live_view import LocationOffered, LocationWithheld, OfferStatus
+from quaestor_actors.core.balancing.place import ROUND_S
 from quaestor_actors.core.balancing.traffic import LocationEjected, LocationRestored
 from quaestor_actors.core.location import Registration, join_address
 from quaestor_actors.core.service_report import read_trouble
@@ -49,6 +50,8 @@ MIN_WITHHELD_S = 5.0
 """Only then is a withheld location reported. The balancer usually finds a dead member before its supervisor does."""
 THREAD_SWITCH_INTERVAL_S = 0.0005
 """With Python's default, a request would wait 5 ms several times while the loop processes load reports."""
+
+_ROUND = "round"
 
 
 class BalancerActor(ProcessActor):
@@ -80,6 +83,8 @@ class BalancerActor(ProcessActor):
                 self._list_xds_clients(message)
             case OffersRequest():
                 self._offer_requests.append((message, sender))
+            case OffersReply():
+                self._end_round(message)
             case StopActor():
                 self._balancer.drain(DRAIN_GRACE_S)
                 self._balancer.stop()
@@ -103,6 +108,7 @@ class BalancerActor(ProcessActor):
             on_notice=self._post_notice,
             on_crash=self._notices.post,
             queue_balancers=message.queue_balancers,
+            host=message.host,
         )
         port = self._balancer.start()
         self._address = join_address(message.spec.host_name, port)
@@ -112,6 +118,8 @@ class BalancerActor(ProcessActor):
             self._xds_reporter = XdsClientReporter(self._balancer)
         self.send(sender, BalancerChanged(address=self._address))
         self.report_ready()
+        if message.queue_balancers:
+            self._begin_round()
         self.call_in(self._await_threads, HEARTBEAT_TIMEOUT_S)
 
     def _await_threads(self) -> None:
@@ -138,6 +146,26 @@ class BalancerActor(ProcessActor):
         else:
             self._balancer.change_registrations(added=added, removed=parts[0].removed)
 
+    # Which host has the queues
+
+    def _begin_round(self) -> None:
+        self._tell_balancers(_ROUND)
+        self.call_in(self._begin_round, ROUND_S)
+
+    def _tell_balancers(self, request_id: str) -> None:
+        request = OffersRequest(request_id=request_id, questions=(), standings=self._balancer.places.list_standings())
+        self.send(self.parent, AskBalancers(request))
+
+    def _end_round(self, reply: OffersReply) -> None:
+        if reply.request_id != _ROUND:
+            return
+        moves = self._balancer.places.end_round(reply.standings, is_complete=reply.is_complete)
+        if moves:
+            self._tell_balancers("")
+            state = LocationEventState.QUEUE.value
+            updates = (LocationUpdateView(service=name, address=at, state=state, detail=why) for name, at, why in moves)
+            self.send(self.parent, BalancerChanged(address=self._address, locations=tuple(updates)))
+
     # Requests
 
     def on_messages_handled(self) -> None:
@@ -148,11 +176,13 @@ class BalancerActor(ProcessActor):
         questions = [each for one, _ in requests for each in one.questions]
         objections = iter(self._balancer.find_objections(questions) if questions else ())
         for request, sender in requests:
+            standings = self._balancer.places.exchange(request.standings) if request.standings else ()
             reply = OffersReply(
                 request_id=request.request_id,
                 objections=tuple(islice(objections, len(request.questions))),
                 counted=self._balancer.count_calls(request.watched),
                 pools=() if request.pool is None else self._balancer.ask_pools(request.pool),
+                standings=standings,
             )
             self.send_batched(sender, reply)
 

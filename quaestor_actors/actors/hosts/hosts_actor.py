@@ -370,7 +370,15 @@ class HostsActor(ProcessActor):
                 found.append((f"host {host.name}: ", (silence,) * count))
         counted = tuple(each for name in sorted(answers) for each in answers[name].label_counts_with_source(name))
         objections = merge_not_offered_reasons(count, found)
-        return OffersReply(request_id=request.request_id, objections=objections, counted=counted, pools=tuple(pools))
+        told = [each.standings for each in answers.values()]
+        return OffersReply(
+            request_id=request.request_id,
+            objections=objections,
+            counted=counted,
+            pools=tuple(pools),
+            standings=None if None in told else tuple(each for some in told for each in some or ()),
+            is_complete=all(each.name in answers for each in self._hosts_up()),
+        )
 
     def _merge_loads(self, request: LoadsRequest, asked: Inquiry) -> LoadsReply:
         hosts = dict.fromkeys((self._own_host, *self._membership.hosts))

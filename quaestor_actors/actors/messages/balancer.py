@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from dataclasses import field
 from pathlib import Path
 
 from thespian.actors import ActorAddress
@@ -26,8 +28,9 @@ class StartBalancer:
     log_directory: Path | None = None
     is_alone: bool = False
     """There is no store, so no other balancer has its members."""
-    queue_balancers: tuple[str, ...] = ()
-    """Those of all hosts, in the order in which clients try them for a queue."""
+    queue_balancers: Mapping[str, str] = field(default_factory=dict)
+    """The hosts of all balancers that share their queues, by the balancers' sorted addresses."""
+    host: str = ""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,7 +1,7 @@
 """The messages by which a supervisor asks whether the balancers offer its new processes to clients.
 
-They also carry the call counts of these processes, and what the queues say about its members. No request is saved: the
-supervisor repeats it, so it does no harm if an actor dies with a request.
+They also carry the call counts of these processes, what the queues say about its members, and what balancers tell each
+other about their queues. No request is saved: its sender repeats it, so it does no harm if an actor dies with one.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from dataclasses import replace
 
 from quaestor_actors.core.offer_question import IsSuccessorOfferedQuery, LocationCallCounts, ServiceAddress
 from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
+from quaestor_actors.core.queue_standing import Standing
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
@@ -36,6 +37,13 @@ class AskPools:
     service: str
 
 
+@dataclass(frozen=True, slots=True)
+class AskBalancers:
+    """From a balancer to the root, which has the other hosts answer it."""
+
+    request: OffersRequest
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class OffersRequest(WireMessage):
     """Balancers and the registry answer it. A root forwards it to its balancers, and the hosts actor to other hosts."""
@@ -47,6 +55,8 @@ class OffersRequest(WireMessage):
     pool: PoolQuestion | None = None
     short_of: str = ""
     """The service of an `AskPools`, for another host. It travels here, because one of 0.4.0 lacks that message."""
+    standings: tuple[Standing, ...] = ()
+    """Those of another host's balancer, which wants the receiver's."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -58,6 +68,10 @@ class OffersReply(WireMessage):
     """By one balancer on each host."""
     pools: tuple[PoolAnswer, ...] | None = None
     """None from the registry, and from a host of 0.4.0."""
+    standings: tuple[Standing, ...] | None = None
+    """None from the registry, from a host of 0.5.0, and from all hosts together if one of them is such."""
+    is_complete: bool = True
+    """False from all hosts together if one that may be up has not answered."""
 
     def label_counts_with_source(self, source: str) -> tuple[LocationCallCounts, ...]:
         return tuple(replace(each, source=f"{source} {each.source}") for each in self.counted)

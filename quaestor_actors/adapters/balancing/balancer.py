@@ -19,7 +19,7 @@ import asyncio
 import random
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import asdict, field, replace
 from functools import partial
@@ -30,6 +30,7 @@ from weakref import WeakValueDictionary
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
 from quaestor_actors.adapters.balancing.hand_outs import HandOutBatcher, HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
+from quaestor_actors.adapters.balancing.places import QueuePlaces
 from quaestor_actors.adapters.balancing.queues import ServiceQueues
 from quaestor_actors.adapters.balancing.ranking_plugin import load_ranking_or_default
 from quaestor_actors.adapters.balancing.service_polls import ServicePolls
@@ -133,10 +134,11 @@ class BalancerServer:
         on_notice: Called on the loop; must not block.
         on_crash: Called on the loop. The owner must then end its process.
         ranking: Replaces the one that `spec` names.
-        queue_balancers: The addresses of all balancers with the same members, as clients try them for a queue.
+        queue_balancers: The hosts of all balancers that share their queues, by the balancers' sorted addresses.
+        host: The one of these on which it runs.
     """
 
-    def __init__(
+    def __init__(  # noqa: PLR0913 - its settings
         self,
         spec: BalancerSpec,
         *,
@@ -146,7 +148,8 @@ class BalancerServer:
         on_notice: Callable[[Notice], None],
         on_crash: Callable[[BaseException], None],
         ranking: Ranking | None = None,
-        queue_balancers: Sequence[str] = (),
+        queue_balancers: Mapping[str, str] | None = None,
+        host: str = "",
     ) -> None:
         self._host_name, self._port = spec.host_name, spec.port
         self._loop = LoopThread(name="balancer", on_crash=on_crash)
@@ -166,8 +169,10 @@ class BalancerServer:
             # All frontends know the same calls.
             tally_directory=directory if number == 1 else None,
             call_log=self._call_log,
-            queue_balancers=queue_balancers,
+            queue_balancers=queue_balancers or {},
+            host=host,
         )
+        self.places = self._engine.places
 
     def start(self) -> int:
         """Listen, and return the port. The balancer's health is NOT_SERVING until all locations are checked.
@@ -232,7 +237,9 @@ class BalancerServer:
         return self._engine.queues.measure()
 
     def report_services(self, *, with_holders: bool = False, history_of: str = "") -> list[ServiceReport]:
-        return self._engine.tallies.report(self._engine.queues, with_holders=with_holders, history_of=history_of)
+        return self._engine.tallies.report(
+            self._engine.queues, self.places, with_holders=with_holders, history_of=history_of
+        )
 
     def list_calls(self, service: str, *, call_id: str, caller: str) -> list[CallRecord]:
         return self._engine.queues.list_calls(service, call_id=call_id, caller=caller)
@@ -273,7 +280,8 @@ class _Engine:
         counter: MetricCounterFile,
         tally_directory: Path | None,
         call_log: CallLogWriter | None,
-        queue_balancers: Sequence[str],
+        queue_balancers: Mapping[str, str],
+        host: str,
     ) -> None:
         self._spec, self._loop, self._exchange, self._on_notice = spec, loop, exchange, on_notice
         self._random = random.Random()  # noqa: S311 - spreads load, keeps no secret
@@ -322,7 +330,7 @@ class _Engine:
             on_report=self._on_polled_report,
             is_resting=lambda service: self.queues.tell_rest(service),  # noqa: PLW0108 - it is made below
             has_own_ranking=not isinstance(ranking, LeastLoaded),
-            queue_balancers=queue_balancers,
+            get_order=lambda service: self.places.get_order(service),  # noqa: PLW0108 - likewise
         )
         self.queues: ServiceQueues = ServiceQueues(
             spec,
@@ -336,7 +344,15 @@ class _Engine:
             poll_load=self._poll_now,
             post=loop.post,
         )
-        self.poll_service, self.take_slots = self._polls.poll, self.queues.serve
+        self.places: QueuePlaces = QueuePlaces(
+            spec,
+            queue_balancers,
+            host,
+            queues=self.queues,
+            view=lambda: self.view,
+            on_order=lambda service: loop.post(partial(self._polls.refresh, [service])),
+        )
+        self.poll_service, self.take_slots = self._polls.poll, self.places.serve
         self._queue_timer: asyncio.TimerHandle | None = None
         self.xds: XdsControlPlane | None = None
         self._dns: DnsResponder | None = None
@@ -633,10 +649,12 @@ class _Engine:
     async def drain(self, grace_s: float) -> None:
         asyncio.get_running_loop().call_later(RELEASE_POLLS_AFTER_S, self._polls.release_all)
         self.queues.close()
+        self.places.close()
         await self.frontend.drain(grace_s)
 
     async def close(self) -> None:
         self.queues.close()
+        self.places.close()
         await self.frontend.drain(0)
         self._polls.release_all()
         for timer in filter(None, (self._share_timer, self._sample_timer)):

@@ -1,6 +1,6 @@
 """Serves `TakeSlots`, the method by which clients use the queues of services.
 
-`core.balancing.pool` decides, and `slot_messages.py` translates. A request takes the path `_handle`, `_apply`, and
+`core.balancing.pool` decides, and `slot_messages.py` translates. A request takes the path `handle`, `_apply`, and
 `_grant` then sends what the pool has decided. All that happens on the thread that receives the request, so a freed slot
 reaches the next call without a turn of the event loop.
 """
@@ -44,7 +44,7 @@ from quaestor_actors.core.balancing.live_view import (
 )
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.members import Offer
-from quaestor_actors.core.balancing.pool import Pool
+from quaestor_actors.core.balancing.pool import GATHERING_S, Pool
 from quaestor_actors.core.balancing.records import EndedTry, Evidence
 from quaestor_actors.core.balancing.service_health import PoolState
 from quaestor_actors.core.balancing.supervisors import Supervisors
@@ -63,6 +63,9 @@ MAX_CALLS_PER_STREAM = 250_000
 MAX_LISTED_CALLS = 1_000
 RETURN_S = 1.5
 """Within so long, the clients of an earlier balancer have told a new one of their calls."""
+
+MOVE_S = 0.6
+"""Within so long, the clients of a queue have followed it. Meanwhile, neither balancer knows all their calls."""
 
 _ENDING = grpc.StatusCode.UNAVAILABLE, "the balancer is ending"
 
@@ -83,10 +86,12 @@ class _Queue:
     is_resting: bool = False
     """As polls were last told."""
     told_obstacle: str = ""
+    order: Sequence[str] = ()
+    """That of the balancers, if several share the queue."""
 
     @property
     def pong(self) -> bytes:
-        return encode_pong(is_cut_off=self.is_cut_off, obstacle=self.pool.orders.obstacle)
+        return encode_pong(is_cut_off=self.is_cut_off, obstacle=self.pool.orders.obstacle, order=self.order)
 
 
 class ServiceQueues:
@@ -124,9 +129,6 @@ class ServiceQueues:
         self._streams: dict[Client, tuple[Stream, _Queue]] = {}
         self._clients: dict[Stream, Client] = {}
         self._is_closed = False
-
-    def serve(self, stream: Stream) -> None:
-        stream.read(partial(self._handle, stream))
 
     def update_members(self, services: Iterable[ServiceKey]) -> None:
         for service in services:
@@ -226,6 +228,28 @@ class ServiceQueues:
             for client in list(self._streams):
                 self._end(client, _ENDING, is_moving=True)
 
+    def set_order(self, service: str, order: Sequence[str], *, is_moving: bool) -> None:
+        with self._lock:
+            queue = self._queues[service]
+            queue.order = order
+            if is_moving:
+                queue.pool.members.paused_until = time.monotonic() + MOVE_S
+                queue.pool.trips_s.clear()
+            self._tell_all(queue)
+
+    def end_streams(self, service: str, status: _Status) -> None:
+        """Their clients go on with their calls at another balancer."""
+        with self._lock:
+            # Otherwise the slots that one client leaves would go to the next.
+            pool = self._queues[service].pool
+            pool.members.paused_until = time.monotonic() + GATHERING_S if pool.clients else pool.members.paused_until
+            for client in list(pool.clients):
+                self._end(client, status, is_moving=True)
+
+    def describe_use(self, service: str, *, host: str) -> pool_views.Use:
+        with self._lock:
+            return pool_views.describe_use(self._queues[service].pool, host, time.monotonic())
+
     def measure(self) -> tuple[QueueLength, ...]:
         with self._lock:
             waiting = ((name, queue.pool.waiting) for name, queue in self._queues.items())
@@ -257,6 +281,8 @@ class ServiceQueues:
         if (queue := self._queues.get(counts.service)) is None:
             return counts
         with self._lock:
+            if not counts.is_elsewhere and (member := queue.pool.members.get(counts.address)) is not None:
+                member.mark_tried(time.monotonic())
             return pool_views.add_figures(queue.pool, counts, time.monotonic())
 
     def _judge(self, queue: _Queue) -> None:
@@ -271,7 +297,7 @@ class ServiceQueues:
                 queue.pool.resume(failed)
                 self._grant(queue)
 
-    def _handle(self, stream: Stream, raw: bytes | None) -> None:
+    def handle(self, stream: Stream, raw: bytes | None) -> None:
         """Handle a message, or the end of the requests."""
         with self._lock:
             status: _Status | None = grpc.StatusCode.OK, ""

@@ -42,11 +42,11 @@ class ServicePolls:
         on_report: Callable[[ClientReport], None],
         is_resting: Callable[[ServiceKey], bool],
         has_own_ranking: bool,
-        queue_balancers: Sequence[str],
+        get_order: Callable[[ServiceKey], Sequence[str]],
     ) -> None:
         self._spec, self._view, self._traffic, self._on_report = spec, view, traffic, on_report
         self._is_resting, self._has_own_ranking = is_resting, has_own_ranking
-        self._queue_balancers = queue_balancers
+        self._get_order = get_order
         self._waiting: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
         """Each with the version that its client has."""
         self._responses: dict[ServiceKey, _Response] = {}
@@ -123,7 +123,7 @@ class ServicePolls:
         )
         # The balancers of other hosts do not know a member that only this host can reach.
         if spec.has_queue and not any(each.registration.is_local for each in entries):
-            message.queue_balancers.extend(self._queue_balancers)
+            message.queue_balancers.extend(self._get_order(service))
         locations = sorted((each.registration.location for each in entries), key=lambda at: (at.host_name, at.port))
         loads = [self._traffic.estimate_load(location) for location in locations]
         for location, load in zip(locations, loads, strict=True):

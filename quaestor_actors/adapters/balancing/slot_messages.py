@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import math
 import random
+from collections.abc import Sequence
 from urllib.parse import unquote
 
 from quaestor_actors.core.balancing.call_result import CallResult, End
 from quaestor_actors.core.balancing.calls import Call, Caller, Client
 from quaestor_actors.core.balancing.effects import AskForPing, EndPassingOn, Grant, Overrun, Refuse
 from quaestor_actors.core.balancing.pool import Pool
-from quaestor_actors.core.balancing.slot import SlotState
 from quaestor_actors.core.balancing.traffic import name_client
 from quaestor_actors.core.balancing.turn import Turn
 from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
@@ -34,9 +34,14 @@ _BY_WIRE_END = {SlotRequest.ANSWERED: End.ANSWERED, SlotRequest.FAILED: End.FAIL
 
 
 def parse_client(first: SlotRequest, peer: str) -> Client:
+    caller = Caller(name_stream(first, peer))
+    return Client(caller=caller, network=name_client(peer, "queue"), sends_receipts=first.sends_receipts)
+
+
+def name_stream(first: SlotRequest, peer: str) -> str:
     """`peer` is gRPC's, such as `ipv4:10.0.0.7:41234`."""
-    name = f"{make_printable(first.client_name) or 'a client'} at {unquote(peer).partition(':')[2]}"
-    return Client(caller=Caller(name), network=name_client(peer, "queue"), sends_receipts=first.sends_receipts)
+    where = "via" if first.is_relayed else "at"
+    return f"{make_printable(first.client_name) or 'a client'} {where} {unquote(peer).partition(':')[2]}"
 
 
 def is_ping(request: SlotRequest) -> bool:
@@ -105,8 +110,9 @@ def _parse_call(pool: Pool, client: Client, request: SlotRequest, now: float) ->
     )
 
 
-def encode_pong(*, is_cut_off: bool, obstacle: str) -> bytes:
-    return SlotResponse(takes_receipts=True, is_cut_off=is_cut_off, obstacle=obstacle).SerializeToString()
+def encode_pong(*, is_cut_off: bool, obstacle: str, order: Sequence[str]) -> bytes:
+    pong = SlotResponse(takes_receipts=True, is_cut_off=is_cut_off, obstacle=obstacle, queue_balancers=order)
+    return pong.SerializeToString()
 
 
 def encode_effect(effect: Grant | EndPassingOn | Refuse | Overrun | AskForPing) -> tuple[Client, SlotResponse]:
@@ -116,8 +122,8 @@ def encode_effect(effect: Grant | EndPassingOn | Refuse | Overrun | AskForPing) 
                 call=slot.call.number,
                 address=slot.address,
                 use_by_ms=math.ceil((slot.lapses_at - slot.call.began_at) * 1000),
-                wants_receipt=slot.state is SlotState.GRANTED,
-                pass_on_ms=round(slot.call.grant_s * 1000) if may_pass_on else 0,
+                wants_receipt=slot.wants_receipt,
+                pass_on_ms=round(slot.call.client.distance.usual_grant_s * 1000) if may_pass_on else 0,
                 unproven_ms=None if unproven_s is None else round(unproven_s * 1000),
             )
         case EndPassingOn(client):

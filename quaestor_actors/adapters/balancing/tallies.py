@@ -12,7 +12,7 @@ from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.live_view import LiveView, ServiceKey, list_usable
-from quaestor_actors.core.balancing.service_health import Cause, KindTallies, find_trouble
+from quaestor_actors.core.balancing.service_health import CAUSES_OF_0_5, KindTallies, find_trouble
 from quaestor_actors.core.balancing.tally import RECENT_S, Tally, add_rows, pack_rows
 from quaestor_actors.core.balancing.traffic import TrafficTracker
 from quaestor_actors.core.metrics.counter_files import name_call_file
@@ -20,6 +20,7 @@ from quaestor_actors.core.service_report import ServiceReport
 from quaestor_actors.core.xds.names import build_resource_name
 
 if TYPE_CHECKING:
+    from quaestor_actors.adapters.balancing.places import QueuePlaces
     from quaestor_actors.adapters.balancing.queues import ServiceQueues
 
 SAMPLE_INTERVAL_S = 1.0
@@ -65,7 +66,9 @@ class ServiceTallies:
                 self._open(service).sample(busy=busy, members=offered, now=time.time())
         return bool(members)
 
-    def report(self, queues: ServiceQueues, *, with_holders: bool, history_of: str) -> list[ServiceReport]:
+    def report(
+        self, queues: ServiceQueues, places: QueuePlaces, *, with_holders: bool, history_of: str
+    ) -> list[ServiceReport]:
         """Describe each service that has a queue, a usable member, or calls. Or only `history_of`."""
         view, pools, now, reports = self._view(), queues.describe(), time.time(), list[ServiceReport]()
         keys = {build_resource_name(*key): key for key in view.services}
@@ -74,6 +77,7 @@ class ServiceTallies:
         known = {*keys, *pools, *counted}
         for service in sorted(known & {history_of} if history_of else known):
             key, pool = keys.get(service, ("", service)), pools.get(service)
+            pool = pool and pool._replace(split=places.describe_split(service))
             usable = [each.registration.location for each in list_usable(view, key)]
             report = ServiceReport(
                 service=service,
@@ -87,6 +91,7 @@ class ServiceTallies:
                 trouble=None,
                 holders=queues.list_holders(service) if with_holders else (),
                 history=b"",
+                is_holder=places.is_holder(service),
             )
             with self._lock:
                 if pool or service in self._tallies or history_of:
@@ -95,8 +100,8 @@ class ServiceTallies:
                     trouble = find_trouble(tally, pool, kinds, all_fail=all_fail, now=now)
                     report["totals"] = tuple(tally.totals.values)
                     report["recent"] = tuple(add_rows(tally.iter_rows(now, RECENT_S)).values)
-                    if trouble is not None and trouble.cause is Cause.BAD_INPUT:
-                        report["bad_input"] = trouble.cause.value, trouble.since, trouble.reason
+                    if trouble is not None and trouble.cause not in CAUSES_OF_0_5:
+                        report["new_trouble"] = trouble.cause.value, trouble.since, trouble.reason
                     elif trouble is not None:
                         report["trouble"] = trouble.cause.value, trouble.since, trouble.reason
                     report["history"] = pack_rows(tally.iter_rows(now)) if history_of else b""

@@ -253,7 +253,10 @@ def _drop_bad_input(counts: LocationCallCounts) -> LocationCallCounts:
 
 def _select_kind(counts: LocationCallCounts, kind: str, name: str, *, is_main: bool) -> Iterator[LocationCallCounts]:
     for _, total, pace, running in (each for each in counts.kinds if each[0] == kind):
-        own = replace(counts, service=name, total=total, pace=pace, running=running, is_from_server=False)
+        former = {"": counts.former.get(kind, ())}
+        own = replace(
+            counts, service=name, total=total, pace=pace, running=running, former=former, is_from_server=False
+        )
         # An ejection and a stuck call are judged once, with all calls.
         yield replace(own, is_offered=is_main and counts.is_offered, ejected_for=None, stuck_s=0.0)
 

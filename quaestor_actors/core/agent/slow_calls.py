@@ -3,26 +3,25 @@
 That takes both: its calls are clearly slower than those of the old version, and the pool would lack slots if all
 members were like it (`core/balancing/pace.py`). While chance may explain the difference, the rollout waits for more
 calls. A version that hangs ends too few calls for that, so a single one that lasts for minutes is enough.
+
+Hosts differ in speed, so only the old version's calls on this host count. The queue has them in `balancing/speed.py`.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterable, Mapping
-from dataclasses import field
+from collections.abc import Collection, Iterable
+from functools import reduce
 from typing import NamedTuple
 
-from quaestor_actors.core.balancing.pace import Pace
+from quaestor_actors.core.balancing.pace import MIN_TIMED_CALLS, Pace
 from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.offer_question import LocationCallCounts
 from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
 from quaestor_actors.util.drafts import draft, draftable, freeze
 
-MIN_TIMED_CALLS = 3
 ENOUGH_CALLS = 20
 """With fewer, the verdict waits for the end of the settle time, because the process may still warm up."""
-MAX_CALLS = 200
-"""Larger counts are scaled down, so that they describe the present."""
 SLOWER = 1.25
 EVIDENCE = 3.0
 """In standard errors."""
@@ -46,13 +45,11 @@ class Growth(NamedTuple):
 class PaceComparison:
     """The calls of one service."""
 
-    totals: Mapping[tuple[str, str], Pace] = field(default_factory=dict)
-    """At the last poll, by balancer and address."""
     new: Pace = Pace()
-    old_here: Pace = Pace()
-    old_earlier: Pace = Pace()
-    """The calls of this host's old members before the trial, because these may have to stop first."""
-    old_elsewhere: Pace = Pace()
+    former: Pace = Pace()
+    """The old processes of the members that have a new one. Like the next, it outlasts the queue's memory."""
+    siblings: Pace = Pace()
+    """All old processes on this host."""
     slots: float = 0
     """Those of the service after the change."""
     began_at: float | None = None
@@ -63,17 +60,17 @@ class PaceComparison:
 
     @property
     def old(self) -> Pace:
-        """Earlier calls may have been of other kinds, and hosts differ in speed. So these only fill a lack."""
-        old = self.old_here
-        for more in self.old_earlier, self.old_elsewhere:
-            old = old.add(more) if old.calls < MIN_TIMED_CALLS else old
-        return old
+        """Members differ in speed, and calls change over time. So the new version must be slower than both."""
+        known = (each for each in (self.former, self.siblings) if each.calls)
+        return max(known, key=lambda each: each.mean_s, default=Pace())
 
     def describe_times(self) -> str:
-        if min(self.new.calls, self.old.calls) < MIN_TIMED_CALLS:
+        if self.new.calls < MIN_TIMED_CALLS:
             return ""
-        new, old = (format_duration(each.mean_s, in_sentence=True) for each in (self.new, self.old))
-        return f"a call takes {new} with the new version, and {old} with the old one"
+        new = f"a call takes {format_duration(self.new.mean_s, in_sentence=True)} with the new version"
+        if not self.old.calls:
+            return f"{new}; there is nothing to compare that with, because this host has too few calls of the old one"
+        return f"{new}, and {format_duration(self.old.mean_s, in_sentence=True)} with the old one"
 
     def is_slower(self, new: Pace) -> bool:
         return new.calls > 0 and self.old.calls >= MIN_TIMED_CALLS and new.mean_s >= SLOWER * self.old.mean_s
@@ -101,22 +98,16 @@ def compare_pace(
     now: float,
 ) -> PaceComparison:
     """Take a poll's counts of one service. Both versions have the `shared` addresses, so these say nothing."""
-    comparison = draft(before)
-    comparison.totals = {(each.source, each.address): Pace(*each.pace) for each in counts}
-    for each in counts:
-        total, known = Pace(*each.pace), before.totals.get((each.source, each.address))
-        earlier = total.limit(ENOUGH_CALLS) if known is None else Pace()
-        added = Pace() if known is None else total if total.calls < known.calls else total.subtract(known)
-        if each.address in new:
-            comparison.new = comparison.new.limit(MAX_CALLS).add(added)
-        elif each.is_elsewhere:
-            comparison.old_elsewhere = comparison.old_elsewhere.limit(MAX_CALLS).add(earlier).add(added)
-        elif each.address not in shared:
-            comparison.old_here = comparison.old_here.limit(MAX_CALLS).add(added)
-            comparison.old_earlier = comparison.old_earlier.limit(MAX_CALLS).add(earlier)
-    if tried := [each for each in counts if each.address in new]:
+    comparison, tried = draft(before), [each for each in counts if each.address in new]
+    others = [each for each in counts if each.address not in new and each.address not in shared]
+    siblings, former = _add(each for each in others if not each.is_elsewhere), _add_former(tried)
+    comparison.new = _add(tried)
+    comparison.siblings = siblings if siblings.calls >= MIN_TIMED_CALLS else before.siblings
+    comparison.former = former if former.calls >= MIN_TIMED_CALLS else before.former
+    if tried:
         comparison.began_at = now if before.began_at is None else before.began_at
-        comparison.slots = max(before.slots, *(_count_slots(each, counts, growth) for each in tried))
+        lead = _measure_lead(_add(each for each in others if each.is_elsewhere), comparison.old)
+        comparison.slots = max(before.slots, *(_count_slots(each, counts, growth, lead) for each in tried))
         running = max((Pace(*each.running) for each in tried), key=lambda each: each.work_s)
         _judge(comparison, running, is_settled=now >= comparison.began_at + settle_s, now=now)
         old_s = (max(each.stuck_s, Pace(*each.running).work_s) for each in counts if each.address not in new)
@@ -126,10 +117,27 @@ def compare_pace(
     return freeze(comparison, before)
 
 
-def _count_slots(new: LocationCallCounts, counts: Iterable[LocationCallCounts], growth: Growth) -> float:
+def _add(counts: Iterable[LocationCallCounts]) -> Pace:
+    return reduce(Pace.add, (Pace(*each.pace) for each in counts), Pace())
+
+
+def _add_former(tried: Iterable[LocationCallCounts]) -> Pace:
+    """Each member has the same part in the sum as its new process has in the new calls."""
+    pairs = [(Pace(*each.former.get("", ())), max(1, Pace(*each.pace).calls)) for each in tried]
+    most = min((former.calls / calls for former, calls in pairs if former.calls), default=0.0)
+    return reduce(Pace.add, (former.limit(most * calls) for former, calls in pairs), Pace())
+
+
+def _measure_lead(elsewhere: Pace, here: Pace) -> float:
+    """Return how many slots of this host do the work of one on the others, if those are clearly faster."""
+    lead = here.mean_s / elsewhere.mean_s if min(here.calls, elsewhere.calls) >= MIN_TIMED_CALLS else 1.0
+    return lead if lead >= SLOWER else 1.0
+
+
+def _count_slots(new: LocationCallCounts, counts: Iterable[LocationCallCounts], growth: Growth, lead: float) -> float:
     own, total = new.slots
     others = total - sum(each.slots[0] for each in counts if each.source == new.source and not each.is_elsewhere)
-    return own and own * growth.after + others * max(1, growth.after / max(1, growth.before))
+    return own and own * growth.after + lead * others * max(1, growth.after / max(1, growth.before))
 
 
 def _judge(comparison: PaceComparison, running: Pace, *, is_settled: bool, now: float) -> None:

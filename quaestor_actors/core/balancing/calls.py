@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from weakref import WeakValueDictionary
 
 from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.distance import Distance
 from quaestor_actors.core.balancing.ejection import FIRST_EJECTION_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT
 from quaestor_actors.core.balancing.kinds import Kind
 from quaestor_actors.core.balancing.slot import SlotState
@@ -110,6 +111,7 @@ class Client:
     is_stalled: bool = False
     """It has lost a slot, and has sent nothing since. It gets no further one."""
     yields_until: float = -math.inf
+    distance: Distance = field(default_factory=Distance)
     unreached: dict[str, float] = field(default_factory=dict)
     """The members to which it gets no connection, and until when its calls avoid them."""
     _first_deadline: float = math.inf
@@ -129,7 +131,7 @@ class Client:
 
     def charge(self, slot: Slot, *, all_slots: int, now: float) -> None:
         """Let the client yield for the time that it has left a slot idle, as far as that is known."""
-        idle_s = min(now - slot.since, slot.call.grant_s + 2 * TICK_S)
+        idle_s = min(now - slot.since, slot.grant_s + 2 * TICK_S)
         yield_s = YIELD_FACTOR * idle_s / all_slots
         self.yields_until = min(max(self.yields_until, now) + yield_s, now + MAX_YIELD_S)
 
@@ -174,8 +176,6 @@ class Call:
     earlier_tries: int = 0
     worked_s: float = 0.0
     """What the earlier tries have spent at members."""
-    grant_s: float = CLIENT_ARRIVAL_S
-    """The time that it has to use a slot. That doubles whenever it asks again, for clients that are far away."""
     kinds: tuple[Kind, ...] = ()
     """All calls of the service, and then those of its method."""
     slot: Slot | None = None
@@ -227,6 +227,11 @@ class Slot:
     """That of its member."""
     state: SlotState
     since: float
+    grant_s: float = CLIENT_ARRIVAL_S
+    """The time that its client has to use it."""
+    way_s: float = 0.0
+    """The part of that which a far client needs at least."""
+    wants_receipt: bool = False
     is_claimed: bool = False
     """The call ran before the pool knew of it. Its duration says little, because it may have waited at the member."""
     arrivals: tuple[int, ...] = ()
@@ -249,7 +254,7 @@ class Slot:
     @property
     def lapses_at(self) -> float:
         """By then, the client must have sent the call."""
-        return self.since + self.call.grant_s
+        return self.since + self.grant_s
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

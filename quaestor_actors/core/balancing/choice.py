@@ -12,11 +12,6 @@ from quaestor_actors.core.balancing.ejection import pick_member_by_share
 from quaestor_actors.core.balancing.members import Member
 from quaestor_actors.core.balancing.timing import AVOID_S
 
-MIN_TIMED_CALLS = 6
-"""It takes so many to know that a member is slower than another."""
-CLEARLY_SLOWER = 4
-"""A free member gets no call while another free one is so many times faster."""
-
 
 class Hindrance(StrEnum):
     """`quaestor calls` shows the text of the last of these that applies to any member."""
@@ -103,11 +98,13 @@ def filter_startable(
                 repeated.add(call.input)
 
 
-def choose_member(free: Sequence[Member], chance: Callable[[], float], *, packs: bool) -> Member:
-    """Return a member of the least busy host: the least loaded, and of equal ones the least recently used.
+def choose_member(
+    call: Call, free: Sequence[Member], chance: Callable[[], float], *, packs: bool, now: float
+) -> Member:
+    """Return one of the fastest members, on the least busy host: the least loaded, then the least recently used.
 
-    With `packs`, it is the oldest there instead. One with a reduced share gets the call only if a lot among all
-    members falls on it, or if there is no other.
+    With `packs`, it is the oldest there instead, and slower ones are not tried again, so that they can rest. One with a
+    reduced share gets the call only if a lot among all members falls on it, or if there is no other.
     """
     if len(free) == 1:
         return free[0]
@@ -117,13 +114,18 @@ def choose_member(free: Sequence[Member], chance: Callable[[], float], *, packs:
         drawn = pick_member_by_share(shares, others=len(offered) - len(shares), chance=chance())
         if drawn is not None and drawn in free:
             return drawn
-    slow_s = CLEARLY_SLOWER * min(each.durations.mean_s or math.inf for each in free)
+    speeds, processes = call.kinds[-1].speeds, {each: each.process for each in free if each not in shares}
+    is_due = speeds.find_slower(processes.values())
+    slower = {
+        each: is_due[at] and not packs for each, at in processes.items() if at in is_due and now >= each.tried_until
+    }
     hosts = {each.host for each in free}
     busy = members.measure_hosts() if len(hosts) > 1 else dict.fromkeys(hosts, 0.0)
 
     def rank(member: Member) -> tuple[float, ...]:
-        is_slow = member.durations.count >= MIN_TIMED_CALLS and member.durations.mean_s > slow_s
         use = () if packs else (member.taken / member.slots, member.granted_at)
-        return member in shares, is_slow, busy[member.host], *use
+        return member in shares, not slower.get(member, True), busy[member.host], *use
 
-    return min(free, key=rank)
+    if (chosen := min(free, key=rank)) in slower:
+        speeds.record_retry()
+    return chosen

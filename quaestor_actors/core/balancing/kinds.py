@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from enum import Enum, auto
 
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, CallCounts
-from quaestor_actors.core.balancing.pace import Pace
+from quaestor_actors.core.balancing.speed import Process, Speeds
 from quaestor_actors.util.recently_used import RecentlyUsed
 
 MAX_KINDS = 64
@@ -52,9 +52,6 @@ class Figures:
     total: CallCounts = field(default_factory=CallCounts)
     recent: tuple[float, float] = 0.0, 0.0
     """The ended and the failed calls, of about the last `RECENT_CALLS`."""
-    pace: Pace = field(default_factory=Pace)
-    first_call: Pace = field(default_factory=Pace)
-    """It may warm the process up, so it is not part of `pace`."""
 
     @property
     def recent_calls(self) -> CallCounts:
@@ -64,12 +61,6 @@ class Figures:
         (ended, failed), kept = self.recent, 1 - 1 / RECENT_CALLS
         self.total = CallCounts(self.total.ended + 1, self.total.failed_calls + has_failed)
         self.recent = kept * ended + 1, kept * failed + has_failed
-
-    def add_pace(self, pace: Pace) -> None:
-        if self.first_call.calls:
-            self.pace = self.pace.add(pace)
-        else:
-            self.first_call = pace
 
 
 @dataclass(slots=True)
@@ -97,6 +88,7 @@ class Kind:
     """How long the last answer to that call's caller had taken."""
     figures: dict[str, Figures] = field(default_factory=dict)
     """By the addresses of the offered members."""
+    speeds: Speeds = field(default_factory=Speeds)
     departed: CallCounts = field(default_factory=CallCounts)
     """The recent calls of the last member that has left, and had some."""
     releases: RecentlyUsed[str, None] = field(default_factory=lambda: RecentlyUsed(MAX_RELEASES))
@@ -141,8 +133,9 @@ class Kind:
             return False
         return now >= self._standings.get(caller, _Standing()).failed_at + FAILURE_MEMORY_S
 
-    def forget_member(self, address: str) -> None:
-        if (figures := self.figures.pop(address, None)) is not None and figures.total.ended:
+    def forget_member(self, process: Process) -> None:
+        self.speeds.forget_address(process)
+        if (figures := self.figures.pop(process.address, None)) is not None and figures.total.ended:
             self.departed = figures.recent_calls
 
 

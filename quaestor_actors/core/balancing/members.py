@@ -18,9 +18,9 @@ from quaestor_actors.core.balancing.ejection import MIN_FAILURES_TO_EJECT
 from quaestor_actors.core.balancing.kinds import MAX_KINDS
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.slot import HELD, TRANSITIONS, SlotEvent, SlotState
+from quaestor_actors.core.balancing.speed import Process
 from quaestor_actors.core.balancing.spoiled import Streak
 from quaestor_actors.core.balancing.timing import AVOID_S, TICK_S
-from quaestor_actors.util.recent_durations import RecentDurations
 from quaestor_actors.util.recently_used import RecentlyUsed
 
 KEEP_S = 3.0
@@ -183,11 +183,18 @@ class Member:
     answered_at: float = -math.inf
     used_at: float = -math.inf
     """When it was first offered, or last had a call."""
-    durations: RecentDurations = field(default_factory=RecentDurations)
+    tried_since: float = math.inf
+    tried_until: float = -math.inf
+    """A trial compares its calls, so it gets its share of them however slow it is."""
 
     @property
     def host(self) -> str:
         return self.address.rpartition(":")[0]
+
+    @property
+    def process(self) -> Process:
+        offer = self.offer
+        return Process(self.host, offer.name or self.address, self.address, offer.incarnation, offer.release)
 
     @property
     def taken(self) -> int:
@@ -221,6 +228,9 @@ class Member:
 
     def has_answered(self, kind: str) -> bool:
         return kind in self.streaks and self.streaks[kind].answers > 0
+
+    def mark_tried(self, now: float) -> None:
+        self.tried_since, self.tried_until = self.tried_since if now < self.tried_until else now, now + KEEP_S
 
     def is_loading(self, now: float) -> bool:
         return any(now < at + LOADING_S for at in self.turned_away.values())

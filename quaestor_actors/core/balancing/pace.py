@@ -7,10 +7,11 @@ caller does not count: that caller would send fewer to a slower pool. It suffers
 from __future__ import annotations
 
 import math
-from operator import add, sub
+from operator import add
 from typing import NamedTuple
 
 FOLLOW_UP_S = 0.01
+MIN_TIMED_CALLS = 3
 MAX_NEED = 10
 """Times the pool's slots, for one call. A burst that arrives during it must not outweigh all others."""
 MIN_SPREAD = 0.1
@@ -40,10 +41,7 @@ class Pace(NamedTuple):
     def add(self, other: Pace) -> Pace:
         return Pace(*map(add, self, other, strict=True))
 
-    def subtract(self, other: Pace) -> Pace:
-        return Pace(*map(sub, self, other, strict=True))
-
-    def limit(self, calls: int) -> Pace:
+    def limit(self, calls: float) -> Pace:
         """Return the same means with at most so many calls."""
         return self if self.calls <= calls else Pace(*(each * calls / self.calls for each in self))
 
@@ -63,10 +61,15 @@ class MemberPace(NamedTuple):
     stuck_s: float = 0.0
     """The age of its oldest running call that has been given up, or is one of its first two."""
     slots: int = 0
+    former: Pace = Pace()
+    """The calls of the same member's earlier processes."""
 
 
-def measure_call(work_s: float, arrivals: int, due_per_s: float, *, slots: int) -> Pace:
-    """`arrivals` are those during the call. `due_per_s` of its caller's calls reach their deadlines each second."""
+def count_needed_slots(work_s: float, arrivals: int, due_per_s: float, *, slots: int) -> float:
+    """`arrivals` are those during a call. `due_per_s` of its caller's calls reach their deadlines each second."""
+    return min(max(arrivals, due_per_s * work_s), MAX_NEED * slots)
+
+
+def measure_call(work_s: float, needed_slots: float) -> Pace:
     work_s = max(work_s, 1e-6)
-    needed = min(max(arrivals, due_per_s * work_s), MAX_NEED * slots)
-    return Pace(1, work_s, math.log(work_s), math.log(work_s) ** 2, needed)
+    return Pace(1, work_s, math.log(work_s), math.log(work_s) ** 2, needed_slots)

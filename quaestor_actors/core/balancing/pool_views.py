@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from functools import cache, partial
 from heapq import nlargest
 from itertools import chain, repeat, zip_longest
 from operator import attrgetter
+from typing import NamedTuple
 
 from quaestor_actors.core.balancing import restraint
 from quaestor_actors.core.balancing.call_record import CallRecord, CallState
 from quaestor_actors.core.balancing.calls import Call
 from quaestor_actors.core.balancing.choice import Hindrance
+from quaestor_actors.core.balancing.distance import FAR_S
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S
 from quaestor_actors.core.balancing.kinds import Figures, Kind
 from quaestor_actors.core.balancing.members import Member
@@ -24,6 +27,15 @@ from quaestor_actors.core.offer_question import REMOVED_MEMBERS, KindCounts, Loc
 from quaestor_actors.core.service_report import Holder
 
 MAX_COMPARED_KINDS = 12
+
+
+class Use(NamedTuple):
+    """A pool's part of a `Standing`."""
+
+    has_members: bool
+    has_far_callers: bool
+    used_s: float
+    called_s: float
 
 
 def describe(pool: Pool, now: float) -> PoolState:
@@ -41,6 +53,17 @@ def describe(pool: Pool, now: float) -> PoolState:
         max_call_s=pool.orders.max_call_s,
         is_stopped=pool.orders.is_stopped,
         harm=restraint.describe(pool.harm, now),
+        idle=pool.idle.describe(now),
+    )
+
+
+def describe_use(pool: Pool, host: str, now: float) -> Use:
+    members, trips_s = pool.members.values(), pool.trips_s
+    return Use(
+        has_members=host in pool.orders.hosts or any(each.is_offered and each.host == host for each in members),
+        has_far_callers=2 * sum(each > FAR_S for each in trips_s) > (trips_s.maxlen or 0),
+        used_s=min((0.0 if each.held else now - each.granted_at for each in members), default=math.inf),
+        called_s=now - pool.called_at,
     )
 
 
@@ -85,11 +108,13 @@ def add_figures(pool: Pool, counts: LocationCallCounts, now: float) -> LocationC
             kinds=tuple((each.name, (each.departed.ended, each.departed.failed_calls), (), ()) for each in kinds),
         )
 
-    def count(kind: Kind) -> KindCounts:
-        pace, total = measure_member(pool, counts.address, kind, now), kind.figures.get(counts.address, Figures()).total
-        return kind.name, (total.ended, total.failed_calls), tuple(pace.ended), tuple(pace.running)
+    paces = {each: measure_member(pool, counts.address, each, now) for each in kinds}
 
-    pace = measure_member(pool, counts.address, pool.kinds.all, now)
+    def count(kind: Kind) -> KindCounts:
+        total = kind.figures.get(counts.address, Figures()).total
+        return kind.name, (total.ended, total.failed_calls), tuple(paces[kind].ended), tuple(paces[kind].running)
+
+    pace = paces[pool.kinds.all]
     return replace(
         counts,
         pace=tuple(pace.ended),
@@ -97,6 +122,7 @@ def add_figures(pool: Pool, counts: LocationCallCounts, now: float) -> LocationC
         stuck_s=pace.stuck_s,
         slots=(pace.slots, sum(each.slots for each in pool.members.values())),
         kinds=tuple(map(count, kinds)),
+        former={kind.name: tuple(each.former) for kind, each in paces.items()},
         has_bad_input=now < pool.kinds.bad_input_at + FAILURE_MEMORY_S,
         is_loading=counts.address in list_loading(pool, now),
     )
@@ -108,16 +134,17 @@ def list_loading(pool: Pool, now: float) -> list[str]:
 
 
 def _weigh(now: float, kind: Kind) -> tuple[bool, float]:
-    return now < kind.failed_at + FAILURE_MEMORY_S, sum(each.pace.work_s for each in kind.figures.values())
+    return now < kind.failed_at + FAILURE_MEMORY_S, kind.speeds.sum_work_s()
 
 
 def measure_member(pool: Pool, address: str, kind: Kind, now: float) -> MemberPace:
     if (member := pool.members.get(address)) is None:
         return MemberPace()
-    figures = kind.figures.get(address) or Figures()
+    since = member.tried_since if now < member.tried_until else now
+    ended, former, first = kind.speeds.measure(member.process, since=since)
     held = [each for each in member.held if kind in each.call.kinds]
     running = [measure_pace(each, kind, pool.members.count_slots(), now) for each in held[:1]]
-    others = Pace() if figures.pace.calls else figures.first_call, *running
+    others = Pace() if ended.calls else first, *running
     given_up = [each for each in member.given_up if member.has_reports and kind in each.call.kinds]
-    stuck_s = max((now - each.since for each in (*given_up, *(() if figures.pace.calls else held))), default=0.0)
-    return MemberPace(figures.pace, max(others, key=attrgetter("work_s")), stuck_s, member.slots)
+    stuck_s = max((now - each.since for each in (*given_up, *(() if ended.calls else held))), default=0.0)
+    return MemberPace(ended, max(others, key=attrgetter("work_s")), stuck_s, member.slots, former)

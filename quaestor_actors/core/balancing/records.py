@@ -14,7 +14,7 @@ from quaestor_actors.core.balancing.ejection import CallCounts
 from quaestor_actors.core.balancing.harm import Harm
 from quaestor_actors.core.balancing.kinds import Fault, Kind, Kinds
 from quaestor_actors.core.balancing.members import Member
-from quaestor_actors.core.balancing.pace import Pace, measure_call
+from quaestor_actors.core.balancing.pace import Pace, count_needed_slots, measure_call
 from quaestor_actors.core.balancing.slot import SlotState
 from quaestor_actors.core.balancing.spoiled import Streak
 
@@ -142,10 +142,9 @@ def _is_timeout(slot: Slot, end: End, now: float) -> bool:
 
 
 def time_call(slot: Slot, member: Member, now: float) -> None:
-    """Add the duration of a call to its member's, for the choice of members and for trials."""
-    member.durations.record(now - slot.since)
+    process, all_slots = member.process, member.siblings.count_slots()
     for kind in slot.call.kinds if member.is_offered else ():
-        kind.get_figures(member.address).add_pace(measure_pace(slot, kind, member.siblings.count_slots(), now))
+        kind.speeds.record(process, measure_pace(slot, kind, all_slots, now), now)
 
 
 def measure_pace(slot: Slot, kind: Kind, all_slots: int, now: float) -> Pace:
@@ -153,4 +152,5 @@ def measure_pace(slot: Slot, kind: Kind, all_slots: int, now: float) -> Pace:
     call = slot.call
     arrivals = kind.arrivals - slot.arrivals[call.kinds.index(kind)]
     due_per_s = 0.0 if call.is_background else call.caller.calls / call.timeout_s
-    return measure_call(now - slot.since, arrivals, due_per_s, slots=all_slots)
+    work_s = now - slot.since
+    return measure_call(work_s, count_needed_slots(work_s, arrivals, due_per_s, slots=all_slots))

@@ -47,6 +47,11 @@ class Cause(StrEnum):
     """Most of the calls that fail reach their deadline at a member."""
     BAD_INPUT = "bad_input"
     """The calls of one caller fail, while the same method is answered for others. Or the queue holds some back."""
+    TWO_QUEUES = "two_queues"
+    IDLE_SLOTS = "idle_slots"
+
+
+CAUSES_OF_0_5 = frozenset({Cause.NO_MEMBER, Cause.STALLED, Cause.OVERLOADED, Cause.FAILING, Cause.TOO_SLOW})
 
 
 class Trouble(NamedTuple):
@@ -76,6 +81,10 @@ class PoolState(NamedTuple):
     """The members of which it knows are all stopped or drained."""
     harm: tuple[float, str] | None = None
     """For how long the queue has held back an input or a caller, and why."""
+    idle: tuple[float, str] | None = None
+    """Likewise for slots that are idle beside waiting calls."""
+    split: tuple[float, str] | None = None
+    """Likewise for the queue of another balancer."""
 
 
 class _Failing:
@@ -145,6 +154,17 @@ def find_trouble(
     tally: Tally, pool: PoolState | None, kinds: KindTallies | None = None, *, all_fail: bool, now: float
 ) -> Trouble | None:
     """Return the worst one. `all_fail` says that the last calls have failed at every member."""
+    trouble = _find_failure(tally, pool, kinds, all_fail=all_fail, now=now)
+    known = () if pool is None else ((Cause.TWO_QUEUES, pool.split), (Cause.IDLE_SLOTS, pool.idle))
+    waste = next((Trouble(cause, now - found[0], found[1]) for cause, found in known if found), None)
+    if waste is None or trouble is None or trouble.cause is Cause.BAD_INPUT:
+        return waste or trouble
+    return trouble._replace(reason=f"{trouble.reason}; {waste.reason}")
+
+
+def _find_failure(
+    tally: Tally, pool: PoolState | None, kinds: KindTallies | None, *, all_fail: bool, now: float
+) -> Trouble | None:
     if pool is not None and (trouble := _find_stall(tally, pool, now) or _find_overload(tally, pool, now)):
         return trouble
     failing = [] if kinds is None else list(islice(kinds.list_failing(now), 2))

@@ -21,6 +21,7 @@ from quaestor_actors.core.balancing.effects import Overrun, PollLoad
 from quaestor_actors.core.balancing.members import KEEP_S, Member
 from quaestor_actors.core.balancing.pool import Orders, Pool
 from quaestor_actors.core.balancing.slot import HELD
+from quaestor_actors.core.balancing.speed import RANKED_CALLS, is_slower
 from quaestor_actors.core.member.state import Slots
 from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQuestion
 from quaestor_actors.util.recently_used import RecentlyUsed
@@ -188,6 +189,7 @@ class Supervisors:
             obstacle=failure or ("a member is still starting" if is_starting else ""),
             rests_until=now + KEEP_S if has_reserve and not failure else now,
             max_call_s=max((each["max_call_s"] or 0.0 for each in questions), default=0.0),
+            hosts=frozenset(each["host"] for each in questions if each["resting"] or each["starting"]),
         )
 
     def _count_coming(self, supply: _Supply, now: float) -> int:
@@ -206,7 +208,11 @@ class Supervisors:
         return sum(max(1, len(each.calls)) for each in self._pool.clients if not each.reaches_any(addresses, now))
 
     def _plan_starts(self, now: float) -> Counter[_Key]:
-        """Return the members to wake for the calls that no free or starting one can take, on the least busy hosts."""
+        """Return the members to wake for the calls that no free or starting one can take.
+
+        They are on the fastest hosts, and there on the least busy. Of equal hosts, the one with the fewest timed calls
+        is first, so that each shows its speed.
+        """
         pool, supplies, starts = self._pool, self._supplies, Counter[_Key]()
         coming = sum(self._count_coming(each, now) for each in supplies.values())
         members = pool.members.list_open()
@@ -215,13 +221,18 @@ class Supervisors:
         most = free + self._capacity * (coming + sum(each.resting for each in supplies.values()))
         waiting = len(list(islice(pool.iter_wanting(now), most))) if pool.harm else len(pool.waiting)
         lacking = max(waiting - free, self._count_stranded(members, now)) - self._capacity * coming
-        busy = pool.members.measure_hosts() if lacking > 0 and len(supplies) > 1 else {}
+        able = [key for key, each in supplies.items() if each.resting] if lacking > 0 else []
+        busy = pool.members.measure_hosts() if len(able) > 1 else {}
+        kind = next((line[0].telling_kind for line in pool.waiting.iter_lines()), pool.kinds.all)
+        times = {key: kind.speeds.rank_agent(*key) for key in able}
+        faster = {key: sum(is_slower(times[key], each) for each in times.values()) for key in able}
 
-        def rank(key: _Key) -> tuple[float, float, _Key]:
+        def rank(key: _Key) -> tuple[int, float, float, int, _Key]:
             awake = len(supplies[key].question["serving"]) + supplies[key].question["starting"] + supplies[key].woken
-            return (awake + starts[key]) / (awake + supplies[key].resting), busy.get(key[1], 0.0), key
+            share = (awake + starts[key]) / (awake + supplies[key].resting)
+            return faster[key], share, busy.get(key[1], 0.0), min(len(times[key]), RANKED_CALLS), key
 
-        while lacking > 0 and (able := [key for key, each in supplies.items() if each.resting > starts[key]]):
+        while lacking > 0 and (able := [key for key in able if supplies[key].resting > starts[key]]):
             starts[min(able, key=rank)] += 1
             lacking -= self._capacity
         return starts

@@ -8,12 +8,15 @@ from urllib.parse import urlsplit
 from quaestor_actors.core.diagnosis.problems import Finding, Severity
 from quaestor_actors.core.etcd.agent import find_managed_etcd, read_etcd_flags
 from quaestor_actors.core.etcd.majority import format_address_list
+from quaestor_actors.core.location import split_address
 from quaestor_actors.core.port_numbers import derive_peers_port
 from quaestor_actors.core.spec import ClusterSpec
+from quaestor_actors.core.tree.actor_settings import list_queue_balancers
 from quaestor_actors.core.wire_message import WireMessage
 from quaestor_actors.util.data_classes import dataclass
 
 ACTORS, GROUPS, ETCD_CLIENTS, ETCD_MEMBERS = "actors", "messages of groups", "etcd's clients", "etcd's members"
+QUEUES = "the queues of services"
 
 REFUSED = "connection refused"
 """The error of a port on which nothing listens. A firewall that rejects connections may cause it, too."""
@@ -35,6 +38,7 @@ def list_port_probes(spec: ClusterSpec) -> Iterator[PortProbe]:
     etcd = find_managed_etcd(spec)
     members = read_etcd_flags(etcd).get("initial-cluster", "") if etcd else ""
     urls = [urlsplit(each.partition("=")[2]) for each in members.split(",")]
+    balancers = {host: split_address(address)[1] for address, host in list_queue_balancers(spec).items()}
     for host in spec.hosts:
         purposes = {
             host.admin_port: ACTORS,
@@ -42,6 +46,7 @@ def list_port_probes(spec: ClusterSpec) -> Iterator[PortProbe]:
             **({derive_peers_port(spec, host.name): GROUPS} if spec.stores else {}),
             **{port: ETCD_CLIENTS for store in spec.stores for at, port in store.endpoints if at == host.address},
             **{url.port or 0: ETCD_MEMBERS for url in urls if url.hostname == host.address},
+            balancers.get(host.name, 0): QUEUES,
         }
         for port, purpose in purposes.items():
             if port:

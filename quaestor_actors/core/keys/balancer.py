@@ -144,6 +144,13 @@ class BalancingKeys(SectionKeys):
         details="With 0, the queue refuses no such request, and holds back no repeat and no caller",
         fills={ServiceSpec: "bad_input_s"},
     )
+    queue_hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
+        (),
+        "the hosts that [may have the service's queue](balancing.md#which-host-has-the-queue), best first",
+        details="Another host has the queue only while none of these can",
+        default_text="all hosts",
+        fills={ServiceSpec: "queue_hosts"},
+    )
     gateway: ConfigKey[Subsection | None] = ConfigKey(
         None,
         "turns on a [gateway](http.md#the-gateway), a proxy through which HTTP clients use the service's queue: "

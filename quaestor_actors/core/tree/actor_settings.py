@@ -6,7 +6,7 @@ The root replaces those. A child that only one of the two configurations has is 
 from __future__ import annotations
 
 from quaestor_actors.core.etcd.agent import derive_quota_settings, find_managed_etcd
-from quaestor_actors.core.location import ClientTls, Location, Registration
+from quaestor_actors.core.location import ClientTls, Location, Registration, join_address
 from quaestor_actors.core.spec import ClusterSpec, Floating
 from quaestor_actors.core.xds.bootstrap import list_balancer_addresses
 
@@ -34,14 +34,15 @@ def collect_registry_tls(spec: ClusterSpec) -> dict[str, ClientTls]:
     return dict(spec.tls_of_remote_services) | others | known
 
 
-def list_queue_balancers(spec: ClusterSpec) -> tuple[str, ...]:
-    """Return the balancers of all hosts in the order in which clients try them for a queue, if they share one."""
+def list_queue_balancers(spec: ClusterSpec) -> dict[str, str]:
+    """Return the hosts of all balancers by the balancers' sorted addresses, if they share their queues."""
     balancer = spec.balancer
     # Without a store, each offers only its own host's members.
     if balancer is None or not spec.stores or not balancer.queued_services:
-        return ()
+        return {}
     addresses = list_balancer_addresses(spec, balancer, balancer.port)
-    return tuple(sorted(addresses)) if len(addresses) > 1 else ()
+    hosts = {join_address(each.address, balancer.port): each.name for each in spec.hosts}
+    return {each: hosts[each] for each in sorted(addresses)} if len(addresses) > 1 else {}
 
 
 def list_placeable_agents(spec: ClusterSpec) -> tuple[Floating, ...]:

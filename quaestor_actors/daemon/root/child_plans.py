@@ -447,6 +447,7 @@ class ChildPlans:
             frontend_number=number,
             is_alone=not self.spec.stores,
             queue_balancers=actor_settings.list_queue_balancers(self.spec),
+            host=self.spec.host,
             directory=self.start.state_directory,
             log_directory=self.start.log_directory,
         )

@@ -12,6 +12,7 @@ from thespian.actors import ActorAddress
 from quaestor_actors.actors.base import CallWith
 from quaestor_actors.actors.messages.hosts import HOST_REPLY_TIMEOUT_S, ForwardedRequest
 from quaestor_actors.actors.messages.offers import (
+    AskBalancers,
     AskPools,
     CheckAgentOffersRequest,
     OffersReply,
@@ -116,6 +117,9 @@ class OfferInquiries(_Inquiries[OffersReply]):
             self._wake_supervisors(AskPools(request.short_of))
         self._ask(request, sender, self._list_balancers(request.pool), HOST_OFFERS_TIMEOUT_S)
 
+    def ask_for_balancer(self, message: AskBalancers, sender: ActorAddress) -> None:
+        self._root.children.send(HOSTS, ForwardedRequest(request=message.request, reply_to=sender))
+
     def announce_demand(self, message: AskPools) -> None:
         self._wake_supervisors(message)
         if self._root.plans.spec.stores:
@@ -199,7 +203,10 @@ def _merge(request: OffersRequest, answers: Mapping[str, OffersReply], defaults:
     counted = tuple(each for name in sources for each in answers[name].label_counts_with_source(name))
     by_child = (answers[name].pools or () if name in answers else (NO_ANSWER,) for name in defaults)
     pools = tuple(chain.from_iterable(by_child)) if request.pool else ()
-    return OffersReply(request_id=request.request_id, objections=objections, counted=counted, pools=pools)
+    standings = tuple(each for answer in answers.values() for each in answer.standings or ())
+    return OffersReply(
+        request_id=request.request_id, objections=objections, counted=counted, pools=pools, standings=standings
+    )
 
 
 def _list_leaving_members(old: Sequence[AgentSpec], new: Sequence[AgentSpec]) -> dict[str, list[str]]:

@@ -50,7 +50,13 @@ from quaestor_actors.actors.messages.launcher import (
 from quaestor_actors.actors.messages.loads import LoadsRequest
 from quaestor_actors.actors.messages.maintenance import DrainRequest, RunningCallsRequest, SilenceRequest
 from quaestor_actors.actors.messages.observer import ObservationRequest, UsageRequest
-from quaestor_actors.actors.messages.offers import AskPools, CheckAgentOffersRequest, OffersReply, OffersRequest
+from quaestor_actors.actors.messages.offers import (
+    AskBalancers,
+    AskPools,
+    CheckAgentOffersRequest,
+    OffersReply,
+    OffersRequest,
+)
 from quaestor_actors.actors.messages.operator import (
     CommandRequest,
     EndReply,
@@ -253,6 +259,8 @@ class RootSupervisor(RootContext):
                 self.note_change()
                 self.floating.on_coordination(message.view)
                 self._releases.on_coordination(message.view)
+            case AskBalancers():
+                self._offers.ask_for_balancer(message, sender)
             case OffersRequest():
                 self._offers.ask_for_host(message, sender)
             case FindActorOnThisHost():

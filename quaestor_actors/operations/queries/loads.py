@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.loads import LoadsReply, LoadsRequest
-from quaestor_actors.actors.services import merge_services
+from quaestor_actors.actors.services import merge_services, name_host
 from quaestor_actors.errors import NotRunningError
 from quaestor_actors.operations.queries.hosts import RunningCluster
 from quaestor_actors.operations.views.status import ClusterStatus, with_member_loads
@@ -35,7 +35,7 @@ def add_member_loads(cluster: RunningCluster, status: ClusterStatus, *, with_hol
     replies = {name: reply for name, reply in answers.items() if isinstance(reply, LoadsReply)}
     is_complete = len(replies) == len(asks) and all(reply.is_complete for reply in replies.values())
     queues = [each for reply in replies.values() for each in reply.queues]
-    reports = [each for reply in replies.values() for each in reply.services]
+    reports = [each for name, reply in replies.items() for each in name_host(reply.services, name)]
     # If no balancer has answered, a service that none names may still have members.
     agents = [agent for tree in trees.values() for agent in tree.agents if is_complete or reports]
     status = replace(status, queues=queues, services=merge_services(reports, queues, agents))

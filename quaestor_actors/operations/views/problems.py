@@ -49,6 +49,8 @@ SERVICE_SYMPTOMS = {
     Cause.FAILING: "fails its calls",
     Cause.TOO_SLOW: "misses its calls' deadlines",
     Cause.BAD_INPUT: "gets bad input from one caller",
+    Cause.TWO_QUEUES: "has two queues",
+    Cause.IDLE_SLOTS: "leaves slots idle",
 }
 _DISTINCT_KINDS = frozenset({ProblemKind.GIVEN_UP, ProblemKind.RECOVERED, ProblemKind.JOB_FAILED})
 """The kinds that are shown apart from others with the same cause."""
@@ -257,6 +259,7 @@ def _advise_service(cause: Cause, reason: str, agent: str) -> str:
     logs, restart, start = (f"`{format_advised_command(each, agent)}`" for each in ("logs", "restart", "start"))
     scale, rollback = f"`{format_advised_command('scale', agent, 'N')}`", f"`{format_advised_command('rollback')}`"
     failed = f"`{format_advised_command('calls', '--result', 'failed')}`"
+    doctor = f"`{format_advised_command('doctor')}`"
     if cause is Cause.BAD_INPUT and " (id " in reason:
         call = f"`{_advise_call(reason)}` shows the request, and {logs} may have the error"
         again = f"{start} lets it try again, and {restart} also ends calls that hang"
@@ -268,6 +271,8 @@ def _advise_service(cause: Cause, reason: str, agent: str) -> str:
         Cause.FAILING: f"read {logs}, and check what all members depend on; try {restart}; after a deploy, {rollback}",
         Cause.TOO_SLOW: f"give the calls longer timeouts; if they used to be quick, read {logs}, and try {restart}",
         Cause.BAD_INPUT: f"correct what that caller sends; {failed} lists its calls, and {logs} may have the errors",
+        Cause.TWO_QUEUES: f"let all hosts and clients reach each balancer's port; {doctor} tests the hosts",
+        Cause.IDLE_SLOTS: "let the clients reach all members, and have the queue near the clients with queueHosts",
     }[cause]
 
 

@@ -55,7 +55,8 @@ def _describe_present(service: ServiceView) -> str:
         return f"{format_count(service.members, 'member')} offered"
     slots = "" if service.slots is None else f"{service.used_slots} of {format_count(service.slots, 'slot')} in use, "
     oldest = f", the oldest for {_format_seconds(service.longest_wait_s or 0.0)}" if service.waiting else ""
-    return f"{slots}{service.waiting} waiting{oldest}"
+    where = f"; the queue is on {service.queue_host}" if service.queue_host else ""
+    return f"{slots}{service.waiting} waiting{oldest}{where}"
 
 
 def _format_seconds(seconds: float) -> str:
@@ -126,6 +127,7 @@ def build_service_document(service: ServiceView) -> ServiceDocument:
         "slots": service.slots,
         "used_slots": service.used_slots,
         "waiting": service.waiting,
+        "queue_host": service.queue_host,
         "calls": count_calls(service.totals),
         "last_minute": count_calls(service.recent),
         "mean_wait_s": _round(BUCKETS.compute_mean_s(service.recent.wait)),

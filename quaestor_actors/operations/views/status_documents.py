@@ -262,6 +262,8 @@ class ServiceDocument(TypedDict):
     """Null without a queue, like the next two."""
     used_slots: int | None
     waiting: int | None
+    queue_host: str | None
+    """The host that has its queue; null: the hosts share none, or that host does not say."""
     calls: CallCountsDocument
     """Since the start of the cluster, at the balancers that answer."""
     last_minute: CallCountsDocument

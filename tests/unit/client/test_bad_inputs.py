@@ -396,7 +396,8 @@ def test__rollback_from_a_release_that_fails_every_call__replaces_all_members_at
 @pytest.mark.parametrize("data", [None, b"same"], ids=["different inputs", "one input"])
 def test__spoiled_member__gets_a_new_process__also_beside_polls(count, data):
     with story(count, has_sdk=False) as pool:
-        repeat(pool, "monitor", every_s=0.2, work_s=0, method=POLL)
+        # In step with the calls, the polls would take all turns of some members.
+        repeat(pool, "monitor", every_s=0.23, work_s=0, method=POLL)
         calls = keep_calling(pool, 40, **({"data": data} if data else {}))
         pool.world.run(3)
         send(pool, b"bad", effect="spoil")

@@ -8,7 +8,7 @@ import subprocess
 import sys
 import threading
 import time
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from queue import SimpleQueue
 from types import SimpleNamespace
 
@@ -19,9 +19,8 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import BACKGROUND, QueueError, aio, queue_link, ticket
 from quaestor_actors.client.waiting import Wait, block
-from quaestor_actors.core.balancing.calls import MAX_YIELD_S
 from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S
-from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S, TICK_S
+from quaestor_actors.core.balancing.timing import TICK_S
 from quaestor_actors.rpc.load_reporting_pb2_grpc import add_LoadReportingGrpcServicer_to_server
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
@@ -47,22 +46,6 @@ def fill(field, channel):
     return calls
 
 
-def connect_to_workers(field, *channels):
-    """Make the connections of a test of order: a first one may take longer than a grant lasts, which costs the turn."""
-    longest_s = 0.0
-    for channel in channels:
-        began, calls = time.monotonic(), fill(field, channel)
-        longest_s = max(longest_s, time.monotonic() - began)
-        for worker in field.workers:
-            worker.held.set_result(None)
-        assert {field.port_of(each.result()) for each in calls} == {each.port for each in field.workers}
-        for worker in field.workers:
-            worker.held, worker.requests = Future(), []
-    if longest_s > CLIENT_ARRIVAL_S:
-        # A client that was late for a grant yields to all others, and no event marks the end of that.
-        time.sleep(MAX_YIELD_S)
-
-
 def expect_waiting(balancer, count):
     wait_until(lambda: balancer.waiting == count, what=f"{count} waiting calls")
 
@@ -70,7 +53,6 @@ def expect_waiting(balancer, count):
 def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(make_pool, connect):
     field = make_pool(workers=2)
     channels, calls = [connect(field.addresses) for _ in range(2)], []
-    connect_to_workers(field, *channels)
     _held = fill(field, channels[0])
     for number in range(4):
         calls.append(channels[number % 2].start(b"%d" % number))
@@ -83,7 +65,7 @@ def test__calls_of_two_clients__wait_for_the_first_free_member_in_their_order(ma
 
 def test__calls_of_one_moment__keep_their_order(make_pool, connect):
     field, requests = make_pool(workers=1), [b"%d" % number for number in range(50)]
-    connect_to_workers(field, channel := connect(field.addresses))
+    channel = connect(field.addresses)
     _held, calls = fill(field, connect(field.addresses)), [channel.start(b"first")]
     expect_waiting(field.balancers[0], 1)
     calls += map(channel.start, requests)
@@ -96,7 +78,6 @@ def test__calls_of_one_moment__keep_their_order(make_pool, connect):
 def test__background_calls__of_a_channel_or_singly__wait_for_all_others(make_pool, connect):
     field = make_pool(workers=1)
     bulk, front, calls = connect(field.addresses, background=True), connect(field.addresses), []
-    connect_to_workers(field, bulk, front)
     _held = fill(field, bulk)
     for channel, request, metadata in [
         (bulk, b"bulk", ()),
@@ -174,7 +155,6 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_w
     # A new queue waits only a moment for the holder of the slots. So the holder is connected there, and leaves first.
     holder = connect(sorted(field.addresses, reverse=True), timeout_s=1)
     other = connect(sorted(field.addresses), timeout_s=4)
-    connect_to_workers(field, holder, other)
     _held = fill(field, holder)
     calls = [other.start(b"early") for _ in range(2)]
     expect_waiting(first, 2)

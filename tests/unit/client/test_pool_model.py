@@ -498,11 +498,11 @@ def test__clients_that_only_wait__ping_every_few_seconds():
 
 
 @pytest.mark.parametrize("has_sdk", [True, False])
-def test__slot_of_a_client_that_gets_no_connection__lapses_before_that_client_gives_up(has_sdk):
+def test__slot_of_a_client_that_gets_no_connection__goes_to_another_when_that_client_gives_up(has_sdk):
     with World(**{**SMALL, "has_sdk": has_sdk}).running() as world:
         world.clients[0].cut_until = math.inf
         _, healthy = (Call(each, "A", work_s=1, timeout_s=PATIENT_S) for each in world.clients)
-        world.run(0.6 * CONNECT_PATIENCE_S)
+        world.run(CONNECT_PATIENCE_S + 0.05)
         assert healthy.starts
 
 

@@ -104,12 +104,15 @@ class Trial:
         return comparison
 
     def _count(self, address):
-        pace, running, stuck_s, slots = measure_member(self.pool, address, self.pool.kinds.all, self.now)
+        if address not in self.elsewhere:
+            self.pool.members[address].mark_tried(self.now)
+        pace, running, stuck_s, slots, former = measure_member(self.pool, address, self.pool.kinds.all, self.now)
         return LocationCallCounts(
             service="S",
             address=address,
             pace=pace,
             running=running,
+            former={"": former},
             stuck_s=stuck_s,
             slots=(slots, self.members + 1),
             is_elsewhere=address in self.elsewhere,

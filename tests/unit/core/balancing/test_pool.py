@@ -14,7 +14,6 @@ from support.pool_calls import find_address, make_call
 
 from quaestor_actors.core.balancing.call_result import ANSWERS, End
 from quaestor_actors.core.balancing.calls import Caller, Client
-from quaestor_actors.core.balancing.choice import MIN_TIMED_CALLS
 from quaestor_actors.core.balancing.effects import AskForPing, Disconnect, EndPassingOn, Grant, PollLoad, Refuse
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.members import Offer
@@ -279,7 +278,7 @@ def test__report_that_is_older_than_one_call__is_no_evidence_against_another():
     report(queue, "a", 1, 5, request_capacity=2, **COUNTING)
     tick(queue, 5)
     enter(queue, 5.01, client=connect(queue))
-    assert tick(queue, 5.2, times=3) == [PollLoad("a")] * 3
+    assert tick(queue, 5.7, times=3) == [PollLoad("a")] * 3
 
 
 @pytest.mark.parametrize("receipt", ["sent", "missing", "unknown to the client"])
@@ -304,8 +303,8 @@ def test__slot_of_a_gateway__needs_no_receipt():
 def test__call_that_asks_again__keeps_its_place__and_gets_more_time():
     queue = queue_of(a=1)
     first, _ = enter(queue), enter(queue, 0.01)
-    again = enter(queue, 0.02, client=first.client, number=first.number, began_at=0)
-    assert (find_address(again), again.grant_s) == ("a", 2 * CLIENT_ARRIVAL_S)
+    again = enter(queue, 0.2, client=first.client, number=first.number, began_at=0)
+    assert (find_address(again), again.slot.grant_s) == ("a", CLIENT_ARRIVAL_S + 2 * 0.2)
 
 
 def test__client_that_leaves_a_slot_unused__lets_others_go_first_for_a_while():
@@ -527,14 +526,6 @@ def test__lot_of_a_reduced_share__is_drawn_among_busy_members_too(chance, addres
         queue.claim(make_call(began_at=0), busy, now=0)
     queue.enter(make_call(began_at=0), now=0)
     assert decide(queue, 0, chance)[0].slot.address == address
-
-
-def test__free_members__take_turns__unless_one_is_clearly_slower():
-    queue, addresses = queue_of(a=1, b=1, slow=1), []
-    for now in range(0, 2400, 100):
-        addresses.append(find_address(call := enter(queue, now)))
-        leave(queue, call, now + (20 if find_address(call) == "slow" else 1))
-    assert addresses == ["a", "b", "slow"] * MIN_TIMED_CALLS + ["a", "b"] * 3
 
 
 def simulate(*, load, timeout_s, is_constant):

@@ -13,9 +13,10 @@ SPEC = ClusterSpec(name="c", hosts=HOSTS, host="a2", balancer=BALANCER, stores=(
 
 
 def test__balancers_share_a_queue__if_they_share_a_registry_and_reach_each_other():
-    assert list_queue_balancers(SPEC) == ("10.0.0.1:5150", "10.0.0.2:5150")
-    assert list_queue_balancers(replace(SPEC, stores=())) == ()
-    assert list_queue_balancers(replace(SPEC, balancer=replace(BALANCER, host_name="localhost"))) == ()
+    assert list_queue_balancers(SPEC) == {"10.0.0.1:5150": "a1", "10.0.0.2:5150": "a2"}
+    assert list(list_queue_balancers(SPEC).values()) == ["a1", "a2"]
+    assert list_queue_balancers(replace(SPEC, stores=())) == {}
+    assert list_queue_balancers(replace(SPEC, balancer=replace(BALANCER, host_name="localhost"))) == {}
 
 
 def test__new_host__replaces_only_a_balancer_with_a_queue():

@@ -1,0 +1,152 @@
+"""How fast each member is at one kind of calls. The choice of a member, the waking of hosts and trials all ask here.
+
+The estimate is a member's latest calls, so it ages as further ones end, and it outlives the member's processes. Two
+members are compared by the ranks of their durations, which a few long calls move little.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections import deque
+from collections.abc import Iterable, Sequence
+from functools import reduce
+from itertools import islice
+from typing import NamedTuple
+
+from quaestor_actors.core.balancing.pace import MIN_TIMED_CALLS, Pace, measure_call
+
+KEPT_CALLS = 128
+RANKED_CALLS = 32
+"""The latest ones, by which members are compared."""
+EARLIER_CALLS = 20
+"""A trial takes so many from before its start, if it has too few of its own."""
+MARGIN, MARGIN_S = 1.15, 0.005
+"""A call is longer than another only if it exceeds both."""
+EVIDENCE = 1.9
+"""In standard errors. Three calls at each of two members can just reach it."""
+RETRY_COST = 0.02
+"""The part of the calls' time that may go into finding out whether a slower member still is."""
+
+
+class Process(NamedTuple):
+    """One of a member's processes. On a fixed port, only the release tells a successor from the old one."""
+
+    host: str
+    name: str
+    """That of its member, or its address if the registry has none."""
+    address: str
+    incarnation: int
+    release: str
+
+
+class Timed(NamedTuple):
+    process: Process
+    at: float
+    work_s: float
+    needed_slots: float
+    is_first: bool
+    """It may have warmed its process up, so trials leave it out."""
+
+
+class Speed:
+    """Of one member."""
+
+    __slots__ = ("calls", "number", "ranked_s")
+
+    def __init__(self) -> None:
+        self.calls = deque[Timed](maxlen=KEPT_CALLS)
+        self.ranked_s: list[float] = []
+        self.number = 0
+        """That of its last call, among the calls of all members."""
+
+    @property
+    def median_s(self) -> float:
+        return self.ranked_s[len(self.ranked_s) // 2]
+
+
+class Speeds:
+    def __init__(self) -> None:
+        self._members: dict[tuple[str, str], Speed] = {}
+        """By host and name."""
+        self._count = self._retried_at = 0
+
+    def record(self, process: Process, call: Pace, now: float) -> None:
+        speed = self._members.get(process[:2]) or self._members.setdefault(process[:2], Speed())
+        is_first = all(each.process != process for each in reversed(speed.calls))
+        speed.calls.append(Timed(process, now, call.work_s, call.needed_slots, is_first))
+        speed.ranked_s = sorted(each.work_s for each in islice(reversed(speed.calls), RANKED_CALLS))
+        speed.number = self._count = self._count + 1
+
+    def forget_address(self, process: Process) -> None:
+        """A member without a name never comes back, but its calls still tell of its host."""
+        if (speed := self._members.pop((process.host, process.address), None)) is not None:
+            self._members[process.host, ""] = speed
+
+    # For the choice and the waking
+
+    def find_slower(self, processes: Iterable[Process]) -> dict[Process, bool]:
+        """Return those that are slower than the fastest of them, each with whether it is time to try it again.
+
+        One whose last call was quick is not among them, so a wrong estimate mends itself after a single retry.
+        """
+        known = {each: speed for each in processes if (speed := self._members.get(each[:2]))}
+        known = {each: speed for each, speed in known.items() if len(speed.calls) >= MIN_TIMED_CALLS}
+        best = min(known.values(), key=lambda each: each.median_s, default=Speed())
+        return {
+            each: self._is_due(speed, best)
+            for each, speed in known.items()
+            if _shorten(speed.calls[-1].work_s) > best.median_s and is_slower(speed.ranked_s, best.ranked_s)
+        }
+
+    def _is_due(self, speed: Speed, best: Speed) -> bool:
+        """Each call that confirms an estimate doubles the pause, until the retries cost little."""
+        pause = min(2 ** len(speed.ranked_s), (speed.median_s / best.median_s - 1) / RETRY_COST)
+        return self._count >= max(speed.number, self._retried_at) + pause
+
+    def record_retry(self) -> None:
+        self._retried_at = self._count
+
+    def rank_agent(self, agent: str, host: str) -> list[float]:
+        """Return the sorted durations of an agent's members on a host, also of those at rest."""
+        own = (each for (at, name), each in self._members.items() if at == host and _may_belong(name, agent))
+        return sorted(seconds for each in own for seconds in each.ranked_s)
+
+    # For trials
+
+    def sum_work_s(self) -> float:
+        return sum(sum(each.ranked_s) for each in self._members.values())
+
+    def measure(self, process: Process, *, since: float) -> tuple[Pace, Pace, Pace]:
+        """Return the calls of a process, those of its member's earlier processes, and its first call."""
+        calls = self._members.get(process[:2], Speed()).calls
+        own, others = ([each for each in calls if (each.process == process) is same] for same in (True, False))
+        former = [each for each in others if each.process.release != process.release] or others
+        return _add_lately(own, since), _add_lately(former, since), _add(each for each in own if each.is_first)
+
+
+def is_slower(durations_s: Sequence[float], others_s: Sequence[float]) -> bool:
+    """Return whether chance does not explain how often the first are longer, by Mann and Whitney. Both are sorted."""
+    if min(count := len(durations_s), other_count := len(others_s)) < MIN_TIMED_CALLS:
+        return False
+    pairs, longer = count * other_count, sum(bisect_left(others_s, _shorten(each)) for each in durations_s)
+    return longer - pairs / 2 >= EVIDENCE * math.sqrt(pairs * (count + other_count + 1) / 12)
+
+
+def _shorten(seconds: float) -> float:
+    return min(seconds / MARGIN, seconds - MARGIN_S)
+
+
+def _may_belong(name: str, agent: str) -> bool:
+    return "/" not in name or name.startswith(f"{agent}/")
+
+
+def _add_lately(calls: Iterable[Timed], since: float) -> Pace:
+    """Earlier calls may have had other inputs, so they only fill a lack."""
+    warm = [each for each in calls if not each.is_first]
+    late = [each for each in warm if each.at >= since]
+    return _add(late if len(late) >= MIN_TIMED_CALLS else warm[-EARLIER_CALLS:])
+
+
+def _add(calls: Iterable[Timed]) -> Pace:
+    return reduce(Pace.add, (measure_call(each.work_s, each.needed_slots) for each in calls), Pace())
