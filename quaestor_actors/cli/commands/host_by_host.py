@@ -89,8 +89,9 @@ def run_rollout(rollout: HostRollout, options: ChangeOptions, *, local: Configur
                     await_change(change, rollout.cluster, options.timeout_s)
                 elif unrecorded := describe_unrecorded(rollout.cluster.fetch_tree().change):
                     raise OperationError(unrecorded)
-                if pending and change.configuration is not None:
-                    click.echo(f"{pending.pop(0)}: configuration {change.configuration.number} is in force")
+                if (host := _find_current(rollout, pending)) and change.configuration is not None:
+                    pending.remove(host)
+                    click.echo(f"{host}: configuration {change.configuration.number} is in force")
         finish_rollout(rollout)
 
 
@@ -140,23 +141,23 @@ def _refuse_outdated(error: OutdatedPlanError) -> ConflictError:
 
 @contextmanager
 def _report_others(rollout: HostRollout, pending: list[str], options: ChangeOptions) -> Iterator[None]:
-    """Add the state of the other hosts to whatever ends a rollout at the first of the `pending` hosts.
+    """Add the state of the other hosts to whatever ends a rollout at the first `pending` host that is not skipped.
 
     A deploy to all hosts that has failed is taken back first.
     """
     try:
         yield
     except click.exceptions.Exit, click.Abort, KeyboardInterrupt:
-        if pending:
-            click.echo(f"quaestor: {_describe_others(rollout, pending[0])}", err=True)
+        if host := _find_current(rollout, pending):
+            click.echo(f"quaestor: {_describe_others(rollout, host)}", err=True)
         raise
     except (ConflictError, NotRunningError, OperationError) as error:
-        host, is_refused = next(iter(pending), ""), isinstance(error, ConflictError)
+        host, is_refused = _find_current(rollout, pending), isinstance(error, ConflictError)
         # Exit code 5 says that nothing has changed.
         is_unchanged = is_refused and host == rollout.host_order[0]
         if rollout.base_release and not is_unchanged and not isinstance(error, NotRunningError):
             rest = "\n".join(_take_back(rollout, options))
-        elif pending:
+        elif host:
             rest = _describe_others(rollout, host)
         else:
             raise
@@ -164,6 +165,10 @@ def _report_others(rollout: HostRollout, pending: list[str], options: ChangeOpti
             raise type(error)(f"{error}\n{rest}".rstrip()) from error
         kind = ConflictError if is_unchanged else OperationError
         raise kind(f"{options.command} on {host} has failed: {error}\n{rest}".rstrip()) from error
+
+
+def _find_current(rollout: HostRollout, pending: list[str]) -> str:
+    return next((host for host in pending if host not in rollout.skipped_hosts), "")
 
 
 def _take_back(rollout: HostRollout, options: ChangeOptions) -> Iterator[str]:
@@ -177,7 +182,7 @@ def _take_back(rollout: HostRollout, options: ChangeOptions) -> Iterator[str]:
 
 
 def _describe_others(rollout: HostRollout, current: str) -> str:
-    order = rollout.host_order
+    order = [host for host in rollout.host_order if host not in rollout.skipped_hosts]
     changed, later = order[: order.index(current)], order[order.index(current) + 1 :]
     parts = [f"{', '.join(later)}: not changed"] if later else []
     if changed:

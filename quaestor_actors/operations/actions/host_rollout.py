@@ -15,7 +15,7 @@ from quaestor_actors.actors.messages.configuration import (
     RecordDeployRequest,
 )
 from quaestor_actors.actors.messages.hosts import MaintenanceReply
-from quaestor_actors.actors.messages.view import ConfigurationView, TreeView
+from quaestor_actors.actors.messages.view import ConfigurationView, HostView, TreeView
 from quaestor_actors.adapters.machine.proc_stat import identify_self
 from quaestor_actors.core.changes.confirmation import (
     compute_plan_digest,
@@ -31,7 +31,7 @@ from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.states import ConfigurationOutcome, PlanActionKind
 from quaestor_actors.errors import ConflictError, NotRunningError, OperationError
 from quaestor_actors.operations.actions.trial import Decision, submit_decision
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster, explain_unreachable_host
 from quaestor_actors.operations.remarks import emit_remark
 from quaestor_actors.operations.waiting.goals import build_plan_goals
 from quaestor_actors.operations.waiting.outcome import (
@@ -65,6 +65,10 @@ class OutdatedPlanError(ConflictError):
         self.plans = plans
 
 
+class _HostSkippedError(Exception):
+    """Ends the turn of a host that `roll_out` goes on without."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostRollout:
     """The rollout of a configuration to one host after the other."""
@@ -72,8 +76,11 @@ class HostRollout:
     cluster: RunningCluster
     request: ConfigurationRequest
     host_order: tuple[str, ...] = (LOCAL_HOST_PLACEHOLDER,)
-    skipped_hosts: Mapping[str, str] = field(default_factory=dict)
-    """Each with the reason."""
+    is_for_all: bool = False
+    skipped_hosts: dict[str, str] = field(default_factory=dict)
+    """Each with the reason. A host of `host_order` is added if it does not answer at its turn."""
+    asked_hosts: set[str] = field(default_factory=set)
+    """Those to which the change was sent. They may have begun it even without an answer."""
     histories: Histories = field(default_factory=dict)
     """Those of the hosts at the start, if the rollout is for all hosts."""
     entries: Mapping[str, int] = field(default_factory=dict)
@@ -167,12 +174,16 @@ def roll_out(rollout: HostRollout, begin: Callable[[str], RequestedChange]) -> I
     """
     changes = []
     for host in rollout.host_order:
-        changes.append(begin(host))
+        try:
+            changes.append(begin(host))
+        except _HostSkippedError:
+            continue
         # A member that is broken in every release must not keep the other hosts from going back.
         yield ignore_untouched(changes[-1]) if rollout.entries else changes[-1]
     # A later host may be the coordinator, and have placed new floating members on an earlier one.
     for change in changes if rollout.entries else changes[:-1]:
-        yield replace(change, configuration=change.configuration and replace(change.configuration, has_remarks=False))
+        wanted = change.configuration
+        yield replace(change, configuration=wanted and replace(wanted, has_passed=True))
 
 
 def ignore_untouched(change: RequestedChange) -> RequestedChange:
@@ -233,9 +244,14 @@ def change_host(
         # A canary must know whether the change has begun meanwhile.
         plan = _recheck_plan(rollout, host, confirmed)
     for _ in range(MAX_ATTEMPTS):
-        before = rollout.cluster.fetch_hosts(only_here=not host, timeout_s=CONFIG_READ_TIMEOUT_S)[host].tree
+        view = rollout.cluster.fetch_hosts(only_here=not host, timeout_s=CONFIG_READ_TIMEOUT_S)[host]
+        if not view.is_current:
+            _skip_if_allowed(rollout, view)
+        before = view.tree
         _refuse_late_canary(rollout.request, plan, before)
-        reply = _ask_hosts(rollout, (host,), replace(rollout.request, digest=plan.digest if is_binding else ""))[host]
+        rollout.asked_hosts.add(host)
+        request = replace(rollout.request, digest=plan.digest if is_binding else "")
+        reply = _ask_hosts(rollout, (host,), request, is_turn=True)[host]
         if not reply.is_outdated:
             break
         plan = _recheck_plan(rollout, host, confirmed)
@@ -251,9 +267,22 @@ def change_host(
     )
 
 
+def _skip_if_allowed(rollout: HostRollout, silent: HostView) -> None:
+    """Leave a host out of `all`, unless it is the first, whose trial the others rely on.
+
+    That is safe even if the host has got the request: it leads to the release with which the host would catch up.
+    """
+    if rollout.is_for_all and silent.name != rollout.host_order[0]:
+        rollout.skipped_hosts[silent.name] = reason = explain_unreachable_host(silent)
+        emit_remark(
+            f"left out: {reason}{'; it may have begun the change' if silent.name in rollout.asked_hosts else ''}"
+        )
+        raise _HostSkippedError
+
+
 def _recheck_plan(rollout: HostRollout, host: str, confirmed: ChangePlan) -> ChangePlan:
     """Fetch a host's current plan, and raise an error unless the operator's confirmation still holds for it."""
-    reply = _ask_hosts(rollout, (host,), replace(rollout.request, only_plans=True))[host]
+    reply = _ask_hosts(rollout, (host,), replace(rollout.request, only_plans=True), is_turn=True)[host]
     if reply.refusal or reply.plan is None:
         raise ConfigurationRefusedError(reply.refusal)
     if reason := explain_digest_mismatch(reply.plan, compute_plan_digest(confirmed)):
@@ -303,12 +332,14 @@ def _expect(
 
 
 def _ask_hosts(
-    rollout: HostRollout, hosts: tuple[str, ...], request: ConfigurationRequest
+    rollout: HostRollout, hosts: tuple[str, ...], request: ConfigurationRequest, *, is_turn: bool = False
 ) -> dict[str, ConfigurationReply]:
     """If a host refuses or does not answer, the `refusal` of its reply says why."""
     requests = {host: replace(request, entry=rollout.entries.get(host, request.entry)) for host in hosts}
     views, replies = rollout.cluster.ask_hosts(requests, timeout_s=CONFIG_READ_TIMEOUT_S)
     for host in hosts:
+        if is_turn and host not in replies:
+            _skip_if_allowed(rollout, views[host])
         reply = replies.get(host) or ConfigurationReply(request_id="", refusal=views[host].reason or "does not answer")
         replies[host] = replace(reply, refusal=reply.refusal or (reply.plan and reply.plan.refusal) or "")
     return {host: replies[host] for host in hosts}

@@ -69,6 +69,7 @@ def plan_rollout(
     rollout = HostRollout(
         cluster=cluster,
         host_order=chosen.ordered_hosts,
+        is_for_all=chosen.is_for_all,
         skipped_hosts={name: explain_unreachable_host(hosts[name]) for name in chosen.skipped_hosts},
         request=replace(request, by=f"{request.by} on {own}"),
         promotion=promotion,
@@ -187,6 +188,8 @@ def take_back(rollout: HostRollout) -> Iterator[RequestedChange]:
     base, failed = rollout.base_release, rollout.request.release
     request = ConfigurationRequest(request_id="", by=f"the failed deploy of {rollout.request.by}", goes_back=True)
     for host in reversed(rollout.host_order if base else ()):
+        if host in rollout.skipped_hosts and host not in rollout.asked_hosts:
+            continue
         try:
             history = _fetch_history(rollout.cluster, host)
             entry = history.entry_in_force

@@ -10,9 +10,9 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from quaestor_actors.core.states import ActorState, AgentPhase, ConfigurationOutcome, MemberState
+from quaestor_actors.core.states import ActorState, AgentPhase, ConfigurationOutcome, HostConnectionState, MemberState
 from quaestor_actors.operations.advice import format_advised_command
-from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER
+from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, explain_unreachable_host
 from quaestor_actors.operations.views.changes import describe_unrecorded
 from quaestor_actors.operations.waiting.goals import (
     GoalCheckResult,
@@ -47,8 +47,8 @@ class AwaitedConfiguration:
     """None means all members."""
     was_on_trial: bool = False
     """It was on trial before the user asked for a canary, so more members may run it than the canary allows."""
-    has_remarks: bool = True
-    """False once the user has been told what the calls of its trial have shown."""
+    has_passed: bool = False
+    """Whether the command has seen it succeed before. It then repeats no remarks, and does not wait for a lost host."""
     added_agents: frozenset[str] = frozenset()
     """Their members are unknown until they start."""
 
@@ -80,7 +80,7 @@ class ChangeEvaluation:
     configuration: ConfigurationView | None = None
     """The last configuration change that the host reports, or None if the command only acts on members."""
     remarks: Sequence[str] = ()
-    """What the calls have shown in the trial of a configuration that has passed it."""
+    """About a configuration that has passed its trial, such as what the calls have shown."""
 
 
 def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> ChangeEvaluation:
@@ -89,6 +89,9 @@ def judge_change(change: RequestedChange, hosts: Mapping[str, HostView]) -> Chan
     tree = host.tree if host is not None and host.is_current else None
     if change.configuration is not None and host is not None and tree is not None:
         return _judge_configuration(change, change.configuration, host, tree)
+    if change.configuration and change.configuration.has_passed and host and host.state == HostConnectionState.LOST:
+        remark = f"not checked again: {explain_unreachable_host(host)}"
+        return ChangeEvaluation(change=change, progress=GoalProgress.REACHED, results=(), remarks=(remark,))
     states = check_goals(hosts.values(), change.goals)
     outcome = ChangeEvaluation(change=change, progress=GoalProgress.OPEN, results=states)
     if not hosts or change.configuration is not None or _has_any(states, GoalProgress.OPEN):
@@ -132,7 +135,7 @@ def _judge_configuration(
     if is_done and (unrecorded := describe_unrecorded(view)):
         return _fail(outcome, f" the members have the change, but {unrecorded}")
     prefix = f"{change.reconfigured_host}: " if change.reconfigured_host else ""
-    tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial and wanted.has_remarks)
+    tried = (agent.trial_remarks for agent in tree.agents if wanted.must_pass_trial and not wanted.has_passed)
     remarks = dict.fromkeys(prefix + text for number, texts in tried if number == wanted.number for text in texts)
     return replace(outcome, progress=GoalProgress.REACHED, remarks=list(remarks)) if is_done else outcome
 

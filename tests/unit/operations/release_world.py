@@ -107,6 +107,10 @@ class World:
         self.hosts = {name: Host(directory / name, self._readable) for name in ("a1", "a2", "a3")}
         self.etcd = ReleaseRecord() if has_etcd else None
         self._changes_left = None
+        self.on_change = {}
+        """What happens, once, when a host is sent its change and before it gets that."""
+        self.unheard = set()
+        """The hosts whose answers to changes get lost."""
         self.rest()
 
     def close(self):
@@ -201,7 +205,7 @@ class World:
     def fetch_hosts(self, *, only_here=False, timeout_s=1, **_):
         self._advance()
         is_current, self.delay_s = self.delay_s < timeout_s, 0
-        views = {name: build_host_view(name, "lost", is_current=False) for name in self.hosts}
+        views = {name: build_host_view(name, "lost", reason="silent", is_current=False) for name in self.hosts}
         views |= {
             name: build_host_view(name, "joined", tree=self._build_tree(name), is_current=is_current)
             for name in self.up
@@ -209,13 +213,17 @@ class World:
         return {"": views[self.own_host]} if only_here else views
 
     def ask_hosts(self, requests, **_):
-        answers = {name: self.hosts[name].answer(each) for name, each in requests.items()}
+        changed = {name for name, each in requests.items() if not getattr(each, "only_plans", True)}
+        for name in changed & self.on_change.keys():
+            self.on_change.pop(name)()
+        answers = {name: self.hosts[name].answer(each) for name, each in requests.items() if name in self.up}
+        answers = {name: each for name, each in answers.items() if name not in changed & self.unheard}
         self._declare()
         if self._changes_left and any(getattr(each, "number", 0) for each in answers.values()):
             self._changes_left -= 1
             if not self._changes_left:
                 raise Killed
-        return {}, answers
+        return {name: build_host_view(name, "lost", reason="silent") for name in requests.keys() - answers}, answers
 
     def ask(self, request, _reply_type, **_):
         if isinstance(request, RecordDeployRequest):

@@ -155,6 +155,84 @@ def test__hosts_are_starved__none_is_left_out(world):
     assert world.running == ["v3"] * 3
 
 
+@pytest.mark.parametrize(("command", "end"), [("apply", "v3"), ("promote", "v3"), ("rollback", "v1")])
+@pytest.mark.parametrize(("lost", "during"), [("a2", "a2"), ("a3", "a2"), ("a3", "a3")])
+def test__host_is_lost_before_its_change__is_left_out_and_catches_up(world, capsys, command, end, lost, during):
+    world.ship("v3")
+    if command == "promote":
+        world.hosts["a1"].answer(ConfigurationRequest(request_id="", canary="1"))
+        world.rest()
+    world.on_change[during] = world.hosts[lost].halt
+    capsys.readouterr()
+    with pytest.raises(OperationError, match=f"^not all hosts .*{'catch up' if world.etcd else 'repeat this'}"):
+        world.run(command)
+    out, err = capsys.readouterr()
+    assert world.running == [end] * 2
+    assert [line[:2] for line in out.splitlines() if "in force" in line] == [*world.up]
+    assert f"left out: {lost}, which is lost: silent{'; it may have begun the change' * (lost == during)}\n" in err
+    if world.etcd:
+        assert world.etcd.behind == {lost}
+        world.hosts[lost].boot()
+        world.rest()
+        assert (world.running, world.differences) == ([end] * 3, {})
+
+
+def test__host_is_lost_and_a_later_one_fails__the_others_go_back(world):
+    world.ship("v3")
+    world.on_change["a1"] = world.hosts["a2"].halt
+    world.hosts["a3"].broken.add("v3")
+    with pytest.raises(OperationError, match="apply on a3 has failed") as failed:
+        world.run("apply")
+    assert "rollback on a2" not in str(failed.value)
+    world.hosts["a2"].boot()
+    world.rest()
+    assert (world.running, world.differences) == (["v2"] * 3, {})
+
+
+@pytest.mark.parametrize(("broken", "end"), [(set(), "v3"), ({"v3"}, "v2")])
+def test__only_the_answer_of_a_host_is_lost__it_ends_on_the_release_of_the_others(world, broken, end):
+    world.ship("v3")
+    world.unheard, world.hosts["a3"].broken = {"a2"}, broken
+    world.on_change["a3"] = world.unheard.clear
+    with pytest.raises(OperationError, match="apply on a3 has failed" if broken else "not all hosts"):
+        world.run("apply")
+    world.rest()
+    assert (world.running, world.differences) == ([end] * 3, {})
+
+
+@pytest.mark.parametrize(("command", "end"), [("apply", "v3"), ("rollback", "v1")])
+def test__host_is_lost_after_its_turn__the_command_succeeds(world, capsys, command, end):
+    world.ship("v3")
+    world.on_change["a3"] = world.hosts["a2"].halt
+    world.run(command)
+    assert "not checked again: a2, which is lost" in capsys.readouterr().err
+    world.hosts["a2"].boot()
+    assert (world.running, world.differences) == ([end] * 3, {})
+
+
+def test__host_boots_after_its_turn__the_deploy_stays(world):
+    world.ship("v3")
+    world.on_change["a3"] = lambda: (world.hosts["a2"].halt(), world.hosts["a2"].boot())
+    world.run("apply")
+    assert world.running == ["v3"] * 3
+
+
+def test__named_host_is_lost_before_its_turn__the_command_ends_there(world):
+    world.ship("v3")
+    world.on_change["a1"] = world.hosts["a2"].halt
+    with pytest.raises(OperationError, match="apply on a2 has failed: silent\na3: not changed; a1: changed"):
+        world.run("apply", hosts="a1,a2,a3")
+    assert world.running == ["v3", "v2"]
+
+
+def test__first_host_does_not_answer__no_other_changes(world):
+    world.ship("v3")
+    world.unheard = {"a1"}
+    with pytest.raises(ConflictError, match="apply on a1 has failed: silent"):
+        world.run("apply")
+    assert world.running[1:] == ["v2"] * 2
+
+
 def test__earlier_release_is_gone_on_one_host__no_host_goes_back(world):
     shutil.rmtree(world.hosts["a3"].folder / "v1")
     with pytest.raises(ConflictError, match=r"a3: \S+/v1, the release of configuration 1, is gone"):
