@@ -16,6 +16,7 @@ from quaestor_actors.actors.messages.observer import (
 )
 from quaestor_actors.actors.messages.status import StatusRequest, TreeDifference
 from quaestor_actors.actors.messages.view import HostView
+from quaestor_actors.actors.shifted_times import shift_times
 from quaestor_actors.actors.tree_versions import TreeCopy
 from quaestor_actors.adapters.records import refused_configuration, runtime_directory
 from quaestor_actors.core.states import HostConnectionState
@@ -74,8 +75,9 @@ class HostPoller:
     def _apply(self, view: HostView, reply: ObservationReply, difference: TreeDifference) -> HostStatusSnapshot:
         previous, self._is_polling = self._latest, False
         self._tree = self._tree.apply(difference)
+        tree = shift_times(self._tree.tree, -view.clock_lead_s)
         return HostStatusSnapshot(
-            view=replace(view, name=previous.view.name, tree=self._tree.tree, tree_at=time.time()),
+            view=replace(view, name=previous.view.name, tree=tree, tree_at=time.time()),
             measurement=reply.measurement or previous.measurement,
             previous_measurement=previous.measurement if reply.measurement else previous.previous_measurement,
             facts=reply.surroundings or previous.facts,

@@ -40,10 +40,11 @@ from quaestor_actors.actors.messages.status import NO_TREE_VERSION, StatusDiffer
 from quaestor_actors.actors.messages.supervision import StopActor
 from quaestor_actors.actors.messages.user_actor import FindActorOnOtherHosts, FindActorOnThisHost, FindActorReply
 from quaestor_actors.actors.messages.view import HostView, TreeView
+from quaestor_actors.actors.shifted_times import shift_times
 from quaestor_actors.actors.tree_versions import TreeCopy, VersionedTree
 from quaestor_actors.adapters.records import kept_secrets
 from quaestor_actors.core.event import EventKind
-from quaestor_actors.core.hosts import finding, inquiry, membership
+from quaestor_actors.core.hosts import clocks, finding, inquiry, membership
 from quaestor_actors.core.hosts.inquiry import Inquiry
 from quaestor_actors.core.hosts.membership import HostMembership, KnownHost
 from quaestor_actors.core.member.log_search import MAX_CONCURRENT_SEARCHES
@@ -82,9 +83,14 @@ class _HostTree:
 
     copy: TreeCopy = field(default_factory=TreeCopy)
     versions: VersionedTree = field(default_factory=VersionedTree)
-    """The same tree, numbered for this host's commands and actors."""
+    """The same tree by this host's clock, numbered for this host's commands and actors."""
+    clock_lead_s: float = 0.0
     answered_at: float | None = None
     """The time of the host's last answer, in seconds since the epoch."""
+
+    def publish(self) -> None:
+        if self.copy.tree is not None:
+            self.versions.update(shift_times(self.copy.tree, -self.clock_lead_s))
 
 
 class HostsActor(ProcessActor):
@@ -126,6 +132,8 @@ class HostsActor(ProcessActor):
                 self._send_to_hosts(request, {host.name: request for host in self._hosts_up()}, message.reply_to)
             case ForwardedRequest(request=LoadsRequest() as request):
                 self._ask_for_loads(request, message.reply_to)
+            case HostsReply():
+                self._on_clock_read(message)
             case StatusReply() | StatusDifferenceReply():
                 self._store_tree(message)
                 self._on_answer(message)
@@ -205,6 +213,7 @@ class HostsActor(ProcessActor):
         elif changed is not None:
             self._report_change(before, changed)
         if before is not None and message.remoteAdded:
+            self._read_clock(before.name)
             self._request_status(before.name)
         elif before is not None:
             self._drop_host(before.name)
@@ -221,7 +230,25 @@ class HostsActor(ProcessActor):
     def _poll_hosts(self) -> None:
         self.call_in(self._poll_hosts, POLL_INTERVAL_S)
         for name in self._membership.list_roots():
+            self._read_clock(name)
             self._request_status(name)
+
+    def _read_clock(self, name: str) -> None:
+        """Ask about a host that is not listed, and so is lost since now. 0.5.0 tells its time in no other way."""
+        if (root := self._membership.list_roots().get(name)) is not None:
+            self.send(root, HostsRequest(request_id=f"{self.env.clock()} {name}", asks=(("", None),)))
+
+    def _on_clock_read(self, reply: HostsReply) -> None:
+        asked, _, name = reply.request_id.partition(" ")
+        reading = next((each.since for each in reply.hosts if not each.name), None)
+        if (known := self._trees.get(name)) is None or reading is None:
+            return
+        asked_at, now = self.to_wall_clock_time(float(asked)), self.env.wall_clock()
+        lead_s = clocks.estimate_lead(known.clock_lead_s, reading, asked_at=asked_at, answered_at=now)
+        if lead_s != known.clock_lead_s:
+            known.clock_lead_s = lead_s
+            known.publish()
+            self._release_held()
 
     @property
     def _roots(self) -> dict[str, object]:
@@ -301,7 +328,8 @@ class HostsActor(ProcessActor):
 
     def _on_answer(self, answer: Any) -> None:
         number, _, name = answer.request_id.partition(" ")
-        if (pending := self._pending.get(number)) is not None:
+        if (pending := self._pending.get(number)) is not None and name in self._trees:
+            answer = shift_times(answer, -self._trees[name].clock_lead_s)
             self._pending[number] = replace(pending, inquiry=inquiry.add_answer(pending.inquiry, name, answer))
             self._reply_if_done()
 
@@ -311,10 +339,10 @@ class HostsActor(ProcessActor):
             return
         before, known.copy = known.copy.tree, known.copy.apply_reply(reply)
         if known.copy.tree is not None:
-            known.versions.update(known.copy.tree)
             known.answered_at = self.env.wall_clock()
             self._pass_on_silences(name, before, known.copy.tree)
         if known.copy.tree is not before:
+            known.publish()
             self._release_held()
 
     def _pass_on_silences(self, name: str, before: TreeView | None, tree: TreeView) -> None:
@@ -399,7 +427,7 @@ class HostsActor(ProcessActor):
         for host in self._membership.hosts.values():
             view, known = self._describe(host), self._trees[host.name]
             if is_status and request.known_versions is None:
-                view = replace(view, tree=known.copy.tree, tree_at=known.answered_at)
+                view = replace(view, tree=known.copy.tree and known.versions.tree, tree_at=known.answered_at)
             elif is_status and known.copy.tree is not None:
                 view = replace(view, tree_at=known.answered_at)
                 differences.append(
@@ -408,7 +436,7 @@ class HostsActor(ProcessActor):
             if host.name not in answers and not view.reason:
                 view = replace(view, reason=_explain_silence(host, request.patience_s))
             hosts.append(replace(view, is_current=host.name in answers))
-        # A command may still follow a host that was removed after its start.
+        # A command may still follow a host that was removed after its start. `_read_clock` relies on this, too.
         hosts += [
             HostView(
                 name=name,
@@ -439,6 +467,7 @@ class HostsActor(ProcessActor):
             state=host.state.value,
             since=self.to_wall_clock_time(host.since),
             reason=host.reason,
+            clock_lead_s=self._trees[host.name].clock_lead_s,
         )
 
 

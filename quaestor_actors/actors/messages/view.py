@@ -425,6 +425,8 @@ class HostView(WireMessage):
     """The time at which the host last sent the state of its tree."""
     is_current: bool = False
     """Whether the host has answered the current request."""
+    clock_lead_s: float = 0.0
+    """How far its clock is ahead. The times in `tree` are corrected for that."""
 
 
 def collect_current_trees(hosts: Iterable[HostView]) -> dict[str, TreeView]:

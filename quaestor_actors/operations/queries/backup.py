@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import replace
 
 from quaestor_actors.actors.messages.view import HostView, JobView, MemberView
+from quaestor_actors.actors.shifted_times import shift_times
 from quaestor_actors.core.backup.contents import Backup, JobHistoryKey, select_group
 from quaestor_actors.core.job.record import JobHistory, parse_job_record
 from quaestor_actors.core.peers import keys
@@ -127,7 +128,8 @@ def _collect_jobs(cluster: RunningCluster) -> dict[JobHistoryKey, JobHistory]:
     jobs = {name: each.job for name, each, floats in list_members(hosts) if each.job is not None and not floats}
     if unknown := [str(name) for name, job in jobs.items() if job.awaits_record]:
         raise OperationError(f"the record of {', '.join(unknown)} cannot be read now; `quaestor status` shows why")
-    return {name: _build_history(job) for name, job in jobs.items()}
+    # A restore gives each history back to its host, so it keeps that host's times.
+    return {name: _build_history(shift_times(job, hosts[name.host].clock_lead_s)) for name, job in jobs.items()}
 
 
 def _build_history(job: JobView) -> JobHistory:

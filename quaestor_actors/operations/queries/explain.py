@@ -273,7 +273,8 @@ def _add_host_records(
     # Explaining a member of this host does not need this.
     from quaestor_actors.actors.messages.records import EventsReply, EventsRequest, OutputReply, OutputRequest
 
-    _, events = cluster.ask_hosts({host: EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH)})
+    request = EventsRequest(request_id="", selectors=(subject,), count=EVENTS_TO_FETCH, asked_at=time.time())
+    _, events = cluster.ask_hosts({host: request})
     if isinstance(reply := events.get(host), EventsReply):
         explanation = replace(explanation, events=tuple(reversed(reply.events)))
     if isinstance(explanation, ActorExplanation) or explanation.member is None:

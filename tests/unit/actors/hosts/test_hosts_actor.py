@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -16,7 +16,7 @@ from thespian.actors import Actor, ActorSystemConventionUpdate
 from thespian.system.simpleSystemBase import PendingSend
 from thespian.system.transport.TCPTransport import TCPTransport
 
-from quaestor_actors.actors.hosts.hosts_actor import GREETING_TIMEOUT_S, LOADS_TIMEOUT_S, HostsActor
+from quaestor_actors.actors.hosts.hosts_actor import GREETING_TIMEOUT_S, LOADS_TIMEOUT_S, POLL_INTERVAL_S, HostsActor
 from quaestor_actors.actors.messages.agent import MemberCommand
 from quaestor_actors.actors.messages.hosts import (
     ALL_HOSTS_WILDCARD,
@@ -58,6 +58,7 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
     trees: dict[str, TreeView]
     """The trees of the hosts that send differences. The others send a whole empty tree."""
     sent: list[Any]
+    clocks: dict[str, Callable[[], float]]
     name = ""
 
     def receiveMessage(self, message: Any, sender: Any) -> None:
@@ -75,6 +76,9 @@ class Root(Actor):  # type: ignore[misc]  # Thespian has no type information
             case StatusRequest():
                 tree = TreeView(cluster=self.name, actors=(), agents=(), members=(), balancer_address=None)
                 self.send(sender, StatusReply(request_id=message.request_id, tree=tree))
+            case HostsRequest(asks=((unlisted, _),)) if self.name in Root.clocks:
+                lost = HostView(name=unlisted, address="", state="lost", since=Root.clocks[self.name](), reason="")
+                self.send(sender, HostsReply(request_id=message.request_id, hosts=(lost,)))
             case CommandRequest():
                 self.send(sender, CommandReply(request_id=message.request_id, members=message.selectors, unknown=()))
             case OffersRequest():
@@ -102,7 +106,7 @@ class World:
 
     def __init__(self, system: SimpleSystem, folder: Path) -> None:
         self.system, self.folder = system, folder
-        Root.silent, Root.asked, Root.trees, Root.sent = set(), [], {}, []
+        Root.silent, Root.asked, Root.trees, Root.sent, Root.clocks = set(), [], {}, [], {}
         self.roots = {name: system.create_actor(Root) for name in NAMES}
         for name, root in self.roots.items():
             system.send(root, name)
@@ -271,7 +275,7 @@ def test__time_passes__asks_all_hosts_again_and_again(world: World) -> None:
     Root.silent = {"a2"}
     before = len(Root.asked)
     world.pass_time(15.5)
-    asked = [name for name, _ in Root.asked[before:]]
+    asked = [name for name, kind in Root.asked[before:] if kind == "StatusRequest"]
     assert (asked.count("a2"), asked.count("a3"), asked.count("a1")) == (3, 3, 0)
 
 
@@ -289,6 +293,39 @@ def test__polls_and_commands__carry_only_what_has_changed(world: World) -> None:
     whole = world.views(world.ask((ALL_HOSTS_WILDCARD, STATUS)))
     assert [host.tree for host in apply_hosts_reply(copies, reply)[1]] == [host.tree for host in whole.values()]
     assert whole["a2"].tree == Root.trees["a2"]
+
+
+def set_clock(world: World, name: str, lead_s: float) -> None:
+    Root.clocks[name] = lambda: world.system.clock.wall_clock() + lead_s
+    world.pass_time(POLL_INTERVAL_S)
+
+
+@pytest.mark.parametrize(("lead_s", "shift_s"), [(3600.0, -3600.0), (-3600.0, 3600.0), (0.9, 0.0)])
+def test__clock_of_a_host_differs__its_times_are_by_this_clock_and_stay(
+    world: World, lead_s: float, shift_s: float
+) -> None:
+    tree = Root.trees["a3"] = build_large_tree(2)
+    set_clock(world, "a3", lead_s)
+    copies, hosts = apply_hosts_reply({}, world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=())))
+    assert hosts[2].tree.members[0].since == tree.members[0].since + shift_s
+    assert world.views(world.ask(("a3", STATUS)))["a3"].tree == hosts[2].tree
+    assert world.ask_loads(needs_only_ejected=True).loads[0].ejected_at == 1.0 + shift_s
+    set_clock(world, "a3", lead_s + 0.05)
+    reply = world.reply(world.ask((ALL_HOSTS_WILDCARD, STATUS), known_versions=list_versions(copies)))
+    assert apply_hosts_reply(copies, reply)[0] == copies
+    set_clock(world, "a3", 0.01)
+    assert world.views(world.ask(("a3", STATUS)))["a3"].tree == tree
+
+
+def test__host_joins__its_clock_is_read_at_once(world: World) -> None:
+    Root.clocks["a3"] = lambda: world.system.clock.wall_clock() + 60
+    world.heard("a3")
+    assert world.views(world.ask(("a3", STATUS)))["a3"].clock_lead_s == 60
+
+
+def test__question_about_a_host_without_a_name__tells_the_time(world: World) -> None:
+    world.pass_time(7.0)
+    assert world.views(world.ask(("", None)))[""].since == world.system.clock.wall_clock()
 
 
 def test__late_answer__is_kept_and_not_sent(world: World) -> None:
