@@ -1,4 +1,4 @@
-"""A network for each host of a test and for this machine, on a switch that can drop frames.
+"""A network for each host of a test and for this machine, on a switch that can drop and delay frames.
 
 Needs root, iproute2 and /dev/net/tun. Devices and namespaces end with the block. Tests
 have to end their own processes.
@@ -39,6 +39,7 @@ class SwitchedNetworks:
         self._switch: subprocess.Popen[str] | None = None
         self._cut: frozenset[tuple[str, str]] = frozenset()
         self._loss = 0.0
+        self._delays_s = dict.fromkeys(self._ports, 0.0)
 
     def address(self, name: str) -> str:
         return f"{self._subnet}.{self._ports[name] + 1}"
@@ -57,8 +58,16 @@ class SwitchedNetworks:
         self._loss = probability
         self._tell()
 
+    def delay(self, name: str, round_trip_s: float) -> None:
+        """Put a host so far from all others, or back with 0. The distances of two hosts add up.
+
+        Each way takes half of the time, and up to 1 ms more.
+        """
+        self._delays_s[name] = round_trip_s / 2
+        self._tell()
+
     def heal(self) -> None:
-        """Deliver all frames again."""
+        """Deliver all frames again. Delays stay."""
         self._cut, self._loss = frozenset(), 0.0
         self._tell()
 
@@ -80,6 +89,8 @@ class SwitchedNetworks:
                 stdout=subprocess.PIPE,
                 text=True,
                 pass_fds=devices,
+                # Ctrl+C does not reach it. It ends with its input.
+                process_group=0,
             )
         finally:
             # The devices end with the last process that has them open.
@@ -119,7 +130,8 @@ class SwitchedNetworks:
         assert self._switch.stdin is not None
         assert self._switch.stdout is not None
         cut = [(self._ports[source], self._ports[target]) for source, target in self._cut]
-        self._switch.stdin.write(json.dumps({"cut": cut, "loss": self._loss}) + "\n")
+        told = {"cut": cut, "loss": self._loss, "delays": list(self._delays_s.values())}
+        self._switch.stdin.write(json.dumps(told) + "\n")
         self._switch.stdin.flush()
         assert self._switch.stdout.readline() == "done\n"
 
