@@ -8,7 +8,7 @@ import os
 import select
 import subprocess
 import sys
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from contextlib import AbstractContextManager
 from pathlib import Path
 from types import TracebackType
@@ -26,12 +26,14 @@ class ChildError(Exception):
 class Child(AbstractContextManager["Child"]):
     """One such process. It ends with its standard input, so also when the benchmark itself is killed."""
 
-    def __init__(self, module: str, python: str | Path = sys.executable, /, **environment: str) -> None:
-        """Start a module of this package, with additional environment variables."""
+    def __init__(
+        self, module: str, python: str | Path = sys.executable, /, *, prefix: Sequence[str] = (), **environment: str
+    ) -> None:
+        """Start a module of this package, with a prefix for its command and additional environment variables."""
         self._module = module
         # A session of its own: Ctrl+C reaches the benchmark alone, which then ends everything in order.
         self._process = subprocess.Popen(
-            [python, "-m", f"balancing.{module}"],
+            [*prefix, python, "-m", f"balancing.{module}"],
             cwd=_FOLDER,
             env={**os.environ, **environment},
             stdin=subprocess.PIPE,

@@ -1,4 +1,4 @@
-"""How a server works, for the real ones and the simulated ones; and the ideal shortest queue, simulated."""
+"""How a server works, for the real ones and the simulated ones; and the ideal queues, simulated."""
 
 from __future__ import annotations
 
@@ -74,4 +74,16 @@ def join_shortest(requests: Sequence[Request], servers: Sequence[Server]) -> lis
         best = min(usable, key=lambda each: (lines[each].length(now=now), turns[each]))
         turns[best] = number
         responses.append(lines[best].take(request.work_s, now=now) - now)
+    return responses
+
+
+def take_fastest_free(requests: Sequence[Request], speeds: Sequence[float]) -> list[float]:
+    """Return the response times of one first-come queue, before servers that take one request at a time."""
+    free_at = [0.0] * len(speeds)
+    responses: list[float] = []
+    for request in requests:
+        start = max(request.at_s, min(free_at))
+        best = max((each for each, at in enumerate(free_at) if at <= start), key=speeds.__getitem__)
+        free_at[best] = start + request.work_s / speeds[best]
+        responses.append(free_at[best] - request.at_s)
     return responses

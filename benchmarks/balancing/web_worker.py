@@ -1,4 +1,7 @@
-"""An HTTP server that sleeps for one request at a time, and knows nothing of quaestor: web_worker.py PORT [RELEASE]."""
+"""An HTTP server that sleeps for one request at a time, and knows nothing of quaestor: web_worker.py PORT [RELEASE].
+
+It listens on $WORKER_ADDRESS, or on loopback. $WORKER_SLOWNESS multiplies the time of all work.
+"""
 
 from __future__ import annotations
 
@@ -12,6 +15,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
 _in_use, _spoiled = threading.Lock(), threading.Event()
+_SLOWNESS = float(os.environ.get("WORKER_SLOWNESS", "1"))
 
 
 class SpoiledError(Exception):
@@ -34,7 +38,7 @@ def work(call: dict[str, float]) -> dict[str, float]:
     if call.get("crashes"):
         signal.raise_signal(signal.SIGSEGV)
     began = time.monotonic()
-    time.sleep(call["work_s"])
+    time.sleep(call["work_s"] * _SLOWNESS)
     return {"pid": os.getpid(), "began": began, "ended": time.monotonic()}
 
 
@@ -70,4 +74,4 @@ class _Handler(BaseHTTPRequestHandler):
 
 if __name__ == "__main__":
     load()
-    ThreadingHTTPServer(("127.0.0.1", int(sys.argv[1])), _Handler).serve_forever()
+    ThreadingHTTPServer((os.environ.get("WORKER_ADDRESS", "127.0.0.1"), int(sys.argv[1])), _Handler).serve_forever()
