@@ -27,7 +27,7 @@ _FIELDS: dict[type, tuple[str, ...]] = {
     observer.LeaderView: ("since",),
 }
 """The fields that are times, or contain some. The times of a silence are its version, so they must stay."""
-_SERVICE_REPORT_KEYS = ("trouble", "bad_input")
+_SERVICE_REPORT_KEYS = ("trouble", "new_trouble")
 
 
 def shift_times[T](value: T, seconds: float) -> T:

@@ -45,7 +45,6 @@ class PoolQuestion(TypedDict):
     is_on_demand: bool
     """Calls should go to few members, so that the others can rest."""
     is_on_trial: bool
-    """They should not, because a trial needs the calls of all."""
     starting: int
     resting: int
     failure: str

@@ -237,8 +237,9 @@ class HealthWatch(Generic[Key]):
 
     async def is_server_responsive(self, key: Key, timeout_s: float) -> bool:
         """Return whether a target's server answers a new connection, however busy it is."""
-        watched = self._watched.get(key)
-        return watched is not None and await is_server_responsive(watched.shared.link.server, timeout_s=timeout_s)
+        if (watched := self._watched.get(key)) is None:
+            return False
+        return await is_server_responsive(watched.shared.link.server, timeout_s=timeout_s, needs_route=True)
 
     async def close(self) -> None:
         tasks = {watched.shared.task for watched in self._watched.values()}

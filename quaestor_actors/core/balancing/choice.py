@@ -114,6 +114,8 @@ def choose_member(
         drawn = pick_member_by_share(shares, others=len(offered) - len(shares), chance=chance())
         if drawn is not None and drawn in free:
             return drawn
+    # A trial needs the calls of all.
+    packs = packs and all(now >= each.tried_until for each in offered)
     speeds, processes = call.kinds[-1].speeds, {each: each.process for each in free if each not in shares}
     is_due = speeds.find_slower(processes.values())
     slower = {

@@ -180,12 +180,12 @@ class Supervisors:
         closed, shared = ({at for each in questions for at in each[kind]} for kind in ("closed", "shared"))
         pool.members.close(closed, shared=shared)
         failure = next((each["failure"] for each in questions if each["failure"]), "")
-        is_on_trial, is_starting = (any(each[key] for each in questions) for key in ("is_on_trial", "starting"))
+        is_starting = any(each["starting"] for each in questions)
         has_reserve = any(each.resting or self._count_coming(each, now) for each in self._supplies.values())
         pool.harm.resting_room = self._capacity * sum(each["resting"] for each in questions)
         pool.orders = Orders(
             is_stopped=bool(questions) and all(each.get("is_stopped") for each in questions),
-            packs=any(each["is_on_demand"] for each in questions) and not is_on_trial,
+            packs=any(each["is_on_demand"] for each in questions),
             obstacle=failure or ("a member is still starting" if is_starting else ""),
             rests_until=now + KEEP_S if has_reserve and not failure else now,
             max_call_s=max((each["max_call_s"] or 0.0 for each in questions), default=0.0),
