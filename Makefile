@@ -78,7 +78,7 @@ test-lowest:
 test-libraries: $(TEST_READY) $(GRPCURL)
 	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) -m "$(LIBRARY_MARKS)" @tests/main_job.txt --deselect tests/e2e/guides \
 	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model supervised_pool_model gevent) \
-	  $(addprefix --deselect tests/e2e/pool/test_,demand.py front_door.py health.py llama_server.py lost_paths.py http.py::test__first_example)
+	  $(addprefix --deselect tests/e2e/pool/test_,demand.py front_door.py health.py llama_server.py lost_paths.py place_of_the_queue.py http.py::test__first_example)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)
 
 # Its builds lack some system calls, as those of uv do.

@@ -65,7 +65,7 @@ $(NODE_READY): requirements/package.json | $(RUN_READY)
 $(EARLIER_READY): pyproject.toml $(VERSIONS) | $(TOOLS_READY)
 	@if /usr/bin/python3 -c 'import sys; sys.exit(not (3, 11) <= sys.version_info < (3, 14))'; then \
 	  $(BIN)/uv venv -q --clear --no-project --python /usr/bin/python3 $(@D) && \
-	  $(BIN)/uv pip install -q --python $(@D) --constraint $(VERSIONS) --requirement pyproject.toml --extra etcd && \
+	  $(BIN)/uv pip install -q --python $(@D) --constraint $(VERSIONS) --requirement pyproject.toml --extra etcd --extra gateway && \
 	  touch $@; fi
 
 # Debian's kernel, unpacked and not installed. Elsewhere, name a directory with boot/ and lib/modules/: make limits KERNEL=/

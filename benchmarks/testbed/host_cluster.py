@@ -88,12 +88,13 @@ def make_hosts(
     agents: str = SLEEPERS,
     cluster_extra: str = "",
     name: str = "many",
+    port: int = 0,
 ) -> list[HostCluster]:
     """Return hosts a1, a2 and so on, configured but not started."""
     cookie = directory / "cookie"
     cookie.touch(mode=0o600)
     cookie.write_bytes(os.urandom(32))
-    port = free_port()
+    port = port or free_port()
     names = {f"a{number}": address for number, address in enumerate(addresses, start=1)}
     lines = [f"  {each}: {{address: {address}, adminPort: {port}}}" for each, address in names.items()]
     extra = "\n".join([f"cookieFile: {cookie}", "hosts:", *lines, cluster_extra])

@@ -12,7 +12,13 @@ import pytest
 from testbed.cluster import ROOT
 
 _METADATA = "quaestor_actors.egg-info"
-_COMMIT_BY_VERSION = {"0.1.0": "0e56f8c", "0.2.0": "f1221e75", "0.3.0": "415b2a07", "0.4.0": "67456597"}
+_COMMIT_BY_VERSION = {
+    "0.1.0": "0e56f8c",
+    "0.2.0": "f1221e75",
+    "0.3.0": "415b2a07",
+    "0.4.0": "67456597",
+    "0.5.0": "221ce5a2",
+}
 _EARLIER_PYTHON = ROOT / ".venv" / "earlier" / "bin" / "python"
 
 

@@ -273,9 +273,9 @@ class Wire:
     def __init__(self, channel, on_response, on_end):
         client, balancer = channel[0].client, channel[0].world.balancers[channel[0].address]
         there, back = client.ways[channel[0].address]
-        self._to_client = partial(back.call_later, WAY_S, client.reader.call_soon_threadsafe)
+        self._to_client = partial(client.travel, back, client.reader.call_soon_threadsafe)
         self._on_response, self._on_end, self.has_ended = on_response, on_end, False
-        to_balancer = partial(there.call_later, WAY_S, balancer.lane.call_soon_threadsafe, self._deliver)
+        to_balancer = partial(client.travel, there, balancer.lane.call_soon_threadsafe, self._deliver)
 
         def send(request):
             client.pings += not request.call and not request.service_name
@@ -311,7 +311,7 @@ class Channel(SimpleNamespace):
             lanes = balancer.lane, *self.client.ways[self.address]
             is_up = not balancer.lane.is_dead and all(world.now >= each.held_until for each in lanes)
             state = State.READY if is_up else State.TRANSIENT_FAILURE
-        elif world.now < self.client.cut_until:
+        elif world.now < self.client.cut_until or self.address in world.unreachable:
             state = self.client.cut_state
         else:
             state = State.READY if world.find_member(self.address) else State.TRANSIENT_FAILURE
@@ -352,6 +352,8 @@ class Client:
         self.ways = {address: (Lane(world), Lane(world)) for address in world.balancers}
         """To each balancer, and back. As with TCP, a partition only holds the messages up."""
         self.pings = 0
+        self.distance_s, self._arrivals = 0.0, {}
+        """What each of its messages and calls takes longer, in each direction."""
         connect = partial(Channel, world=world, client=self)
         watches = service_watch.Watches(tuple(world.balancers), credentials=None, timeout_s=1.0, scope="")
         watches.loop = self.loop
@@ -368,6 +370,11 @@ class Client:
         }
         self.lenders = {each: lending.Lender(each, watches) for each in world.services}
         self.learn_members()
+
+    def travel(self, way, function, *arguments):
+        """No message overtakes another when the distance shrinks."""
+        self._arrivals[way] = max(self._arrivals.get(way, 0.0), self.world.now + (WAY_S + self.distance_s))
+        self.world.at(self._arrivals[way], way._arrive, partial(function, *arguments))
 
     def learn_members(self):
         answer = PollServiceResponse(has_queue=True)
@@ -410,6 +417,10 @@ class Call:
     def may_repeat(self):
         return self.reads_s is None
 
+    @property
+    def way_s(self):
+        return WAY_S + self.client.distance_s
+
     def __repr__(self):
         client = self.world.clients.index(self.client)
         return f"<call of client {client} at {self.began_at:.3f}: began {self.starts}, ended {self.ends}>"
@@ -448,7 +459,7 @@ class Call:
 
     def _send(self, attempt):
         self._attempt, location = attempt, attempt.connection.location
-        reply = partial(self.client.loop.call_later, WAY_S + (self.reads_s or 0), self._on_status, attempt)
+        reply = partial(self.client.loop.call_later, self.way_s + (self.reads_s or 0), self._on_status, attempt)
         self.client.loop.call_later(
             self.deadline - self.world.now, self._on_status, attempt, Code.DEADLINE_EXCEEDED, ""
         )
@@ -459,7 +470,7 @@ class Call:
             else:
                 member.receive(self, reply)
 
-        self.world.at(self.world.now + WAY_S, arrive)
+        self.world.at(self.world.now + self.way_s, arrive)
 
     def _on_status(self, attempt, code, details):
         if attempt is not self._attempt:
@@ -513,7 +524,7 @@ class Request(Call):
 
     def _send(self, loan):
         self._attempt, location = loan, loan.member.location
-        reply = partial(self.client.loop.call_later, WAY_S, self._on_status, loan)
+        reply = partial(self.client.loop.call_later, self.way_s, self._on_status, loan)
 
         def arrive():
             if (member := self.world.find_member(location.address)) is None or self.world.now < self.client.cut_until:
@@ -521,7 +532,7 @@ class Request(Call):
             else:
                 member.receive(self, reply)
 
-        self.world.at(self.world.now + WAY_S, arrive)
+        self.world.at(self.world.now + self.way_s, arrive)
 
     def _on_status(self, loan, code, _details):
         self._attempt, location = None, loan.member.location
@@ -550,6 +561,8 @@ class World:
         self.now, self._events, self._numbers, self._ports = 100.0, [], count(), count(1)
         self.capacity, self.has_sdk, self.services = capacity, has_sdk, "AB"[:services]
         self.calls, self.overfilled, self.gated, self.counted = [], [], [], []
+        self.unreachable = set()
+        """The addresses of the members to which no client gets a connection."""
         self.reports = Lane(self)
         """Load reports pass it, so they can be late."""
         self._sizes = members, balancers, clients

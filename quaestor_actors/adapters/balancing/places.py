@@ -42,7 +42,7 @@ class Move(NamedTuple):
     reason: str
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, eq=False)
 class _Service:
     name: str
     place: Place
@@ -50,6 +50,10 @@ class _Service:
     target: Connection[str, Any] | None = None
     """The connection to the holder, if its streams are relayed."""
     relays: set[Relay] = field(default_factory=set)
+
+    @property
+    def may_relay(self) -> bool:
+        return self.place.holder != self.place.own and not self.place.has_failed(self.place.holder)
 
     @property
     def key(self) -> ServiceKey:
@@ -83,8 +87,6 @@ class QueuePlaces:
         self._learns_until = time.monotonic() + LEARNING_S * bool(self._services)
         tls = spec.own_client_tls
         self._connections = make_balancer_pool(partial(load_channel_credentials, **asdict(tls)) if tls else None)
-        self._checks: dict[str, Any] = {}
-        """gRPC cancels a call that is dropped."""
 
     def get_order(self, service: ServiceKey) -> Sequence[str]:
         found = self._services.get(build_resource_name(*service))
@@ -108,6 +110,7 @@ class QueuePlaces:
     def exchange(self, standings: Sequence[Standing]) -> tuple[Standing, ...]:
         """Take the standings of another balancer, and return this one's."""
         with self._lock:
+            self._learns_until = 0.0
             for each in self._services.values():
                 self._set_place(each, adopt(each.place, _select(standings, each)))
         return self.list_standings()
@@ -116,7 +119,11 @@ class QueuePlaces:
         """Take the other hosts' standings, or None if one has an earlier version. Return this balancer's moves."""
         moves = []
         with self._lock:
-            for each in self._list_shared():
+            shared = self._list_shared()
+            for each in self._services.values():
+                if each not in shared:
+                    self._set_target(each, None)
+                    continue
                 heard = [*_select(standings or (), each), self._describe(each)]
                 before = adopt(each.place, heard)
                 place, reason = review(before, heard, has_earlier_version=standings is None, now=time.monotonic())
@@ -126,7 +133,8 @@ class QueuePlaces:
                     )
                     moves.append(Move(each.name, place.holder, text))
                 self._set_place(each, place)
-                self._check_holder(each)
+            for holder in {each.place.holder for each in shared if each.may_relay}:
+                self._check_holder(holder)
             if is_complete:
                 self._learns_until = 0.0
         return moves
@@ -160,33 +168,29 @@ class QueuePlaces:
         if place.order != before.order:
             self._queues.set_order(service.name, place.order, is_moving=place.holder != before.holder)
             self._on_order(service.key)
-        if place.holder != before.holder:
+        if place.holder != before.holder or not service.may_relay:
             self._set_target(service, None)
-            self._check_holder(service)
+        if place.holder != before.holder and service.may_relay:
+            self._check_holder(place.holder)
 
     # Relays
 
-    def _check_holder(self, service: _Service) -> None:
+    def _check_holder(self, address: str) -> None:
         """Ask by the way that a relay would take, because a firewall may close only that."""
-        place = service.place
-        if place.holder == place.own or place.has_failed(place.holder):
-            self._set_target(service, None)
-            return
         # The certificate cannot be read at the moment, or the balancer is ending.
         with suppress(OperationError, ValueError):
-            connection = self._connections.acquire(place.holder)
+            connection = self._connections.acquire(address)
             self._connections.release(connection, time.monotonic())
             check = health_pb2_grpc.HealthStub(connection.channel[0]).Check
-            call = self._checks[service.name] = check.future(health_pb2.HealthCheckRequest(), timeout=2 * ROUND_S)
-            call.add_done_callback(partial(self._on_checked, service, connection))
+            call = check.future(health_pb2.HealthCheckRequest(), timeout=2 * ROUND_S)
+            call.add_done_callback(partial(self._on_checked, connection))
 
-    def _on_checked(self, service: _Service, connection: Connection[str, Any], call: Any) -> None:
+    def _on_checked(self, connection: Connection[str, Any], call: Any) -> None:
+        serves = call.code() is grpc.StatusCode.OK and call.result().status == health_pb2.HealthCheckResponse.SERVING
         with self._lock:
-            if connection.location == service.place.holder and not service.place.has_failed(connection.location):
-                serves = (
-                    call.code() is grpc.StatusCode.OK and call.result().status == health_pb2.HealthCheckResponse.SERVING
-                )
-                self._set_target(service, connection if serves else None)
+            for each in self._list_shared():
+                if each.place.holder == connection.location and each.may_relay:
+                    self._set_target(each, connection if serves else None)
 
     def _set_target(self, service: _Service, target: Connection[str, Any] | None) -> None:
         service.target = target
@@ -215,7 +219,7 @@ class QueuePlaces:
                 return serve_here
             if time.monotonic() < self._learns_until:
                 stream.end(grpc.StatusCode.UNAVAILABLE, NOT_KNOWN_DETAILS)
-            elif service.target is not None and not first.is_relayed and len(service.relays) < MAX_STREAMS:
+            elif service.target and not first.is_relayed and len(service.relays) < MAX_STREAMS:
                 relay = Relay(
                     stream, first, service.target.channel, serve_here=serve_here, on_end=partial(self._forget, service)
                 )

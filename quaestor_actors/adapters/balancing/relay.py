@@ -13,6 +13,7 @@ import grpc
 from google.protobuf.message import DecodeError
 
 from quaestor_actors.adapters.balancing.methods import UNDECODABLE_REQUEST_DETAILS
+from quaestor_actors.adapters.balancing.queues import MAX_CALLS_PER_STREAM
 from quaestor_actors.adapters.balancing.slot_messages import name_stream
 from quaestor_actors.adapters.balancing.streams import Listener, Stream
 from quaestor_actors.client.slot_stream import SlotStream
@@ -70,6 +71,8 @@ class Relay:
         with self._lock:
             self._unanswered = None
         self._stream.send(response.SerializeToString())
+        if self._stream.unsent > MAX_CALLS_PER_STREAM:
+            self._wire.cancel()
 
     def _on_holder_end(self, _wire: SlotStream, code: grpc.StatusCode) -> None:
         self._on_end(self)

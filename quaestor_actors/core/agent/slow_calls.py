@@ -60,9 +60,9 @@ class PaceComparison:
 
     @property
     def old(self) -> Pace:
-        """Members differ in speed, and calls change over time. So the new version must be slower than both."""
-        known = (each for each in (self.former, self.siblings) if each.calls)
-        return max(known, key=lambda each: each.mean_s, default=Pace())
+        """The siblings have had the same calls as the new version. But the members on trial may always be slower."""
+        is_slower = self.former.calls and (not self.siblings.calls or self.former.measure_lag(self.siblings) > 1)
+        return self.former if is_slower else self.siblings
 
     def describe_times(self) -> str:
         if self.new.calls < MIN_TIMED_CALLS:
@@ -106,8 +106,8 @@ def compare_pace(
     comparison.former = former if former.calls >= MIN_TIMED_CALLS else before.former
     if tried:
         comparison.began_at = now if before.began_at is None else before.began_at
-        lead = _measure_lead(_add(each for each in others if each.is_elsewhere), comparison.old)
-        comparison.slots = max(before.slots, *(_count_slots(each, counts, growth, lead) for each in tried))
+        slots, own = max(_count_slots(each, counts, growth) for each in tried), tried[0].slots[0]
+        comparison.slots = max(before.slots, own + (slots - own) * _measure_lead(others, comparison.old))
         running = max((Pace(*each.running) for each in tried), key=lambda each: each.work_s)
         _judge(comparison, running, is_settled=now >= comparison.began_at + settle_s, now=now)
         old_s = (max(each.stuck_s, Pace(*each.running).work_s) for each in counts if each.address not in new)
@@ -128,16 +128,17 @@ def _add_former(tried: Iterable[LocationCallCounts]) -> Pace:
     return reduce(Pace.add, (former.limit(most * calls) for former, calls in pairs), Pace())
 
 
-def _measure_lead(elsewhere: Pace, here: Pace) -> float:
-    """Return how many slots of this host do the work of one on the others, if those are clearly faster."""
-    lead = here.mean_s / elsewhere.mean_s if min(here.calls, elsewhere.calls) >= MIN_TIMED_CALLS else 1.0
-    return lead if lead >= SLOWER else 1.0
+def _measure_lead(others: Iterable[LocationCallCounts], old: Pace) -> float:
+    """Return how many slots of the members on trial do the work of one elsewhere. It is 1 unless these are slower."""
+    paces = [pace for each in others if min((pace := Pace(*each.pace)).calls, old.calls) >= MIN_TIMED_CALLS]
+    leads = [max(1, old.mean_s / each.mean_s) if old.measure_lag(each) >= EVIDENCE_AT_LAST else 1 for each in paces]
+    return sum(leads) / len(leads) if leads else 1.0
 
 
-def _count_slots(new: LocationCallCounts, counts: Iterable[LocationCallCounts], growth: Growth, lead: float) -> float:
+def _count_slots(new: LocationCallCounts, counts: Iterable[LocationCallCounts], growth: Growth) -> float:
     own, total = new.slots
     others = total - sum(each.slots[0] for each in counts if each.source == new.source and not each.is_elsewhere)
-    return own and own * growth.after + lead * others * max(1, growth.after / max(1, growth.before))
+    return own and own * growth.after + others * max(1, growth.after / max(1, growth.before))
 
 
 def _judge(comparison: PaceComparison, running: Pace, *, is_settled: bool, now: float) -> None:

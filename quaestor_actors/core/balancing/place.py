@@ -33,6 +33,8 @@ class _Failures(NamedTuple):
     """In a row, until now."""
     times: int = 0
     shunned_until: float = -math.inf
+    was_fit: bool = False
+    """A host that only starts later than this one has not failed."""
 
 
 @draftable
@@ -81,10 +83,14 @@ def review(before: Place, standings: Sequence[Standing], *, has_earlier_version:
     heard = {each["balancer"]: each for each in standings if each["balancer"] in before.order}
     most = max(each["members"] for each in heard.values())
     fit = [at for at in before.order if at in heard and not (heard[at]["is_cut_off"] and heard[at]["members"] < most)]
-    place.failures = {at: _count_round(before, at, is_fit=at in fit, now=now) for at in before.order}
-    _find_overlap(place, heard, now)
-    # An isolated host must not take the queue, or it would get it from the others at each return.
     majority = 2 * len(heard) - len(before.order)
+    # A host that hears too few others blames itself. It must not take the queue, or it would have it at each return.
+    blamed = {place.own} if majority < 0 else set(before.order).difference(fit)
+    place.failures = {
+        at: _count_round(before, at, is_fit=at in fit and at not in blamed, is_blamed=at in blamed, now=now)
+        for at in before.order
+    }
+    _find_overlap(place, heard, now)
     writer = next(each for each in before.order if each in heard or not place.has_failed(each))
     if has_earlier_version:
         if before.order != tuple(sorted(before.order)):
@@ -99,12 +105,13 @@ def review(before: Place, standings: Sequence[Standing], *, has_earlier_version:
     return freeze(place, before), reason
 
 
-def _count_round(place: Place, address: str, *, is_fit: bool, now: float) -> _Failures:
+def _count_round(place: Place, address: str, *, is_fit: bool, is_blamed: bool, now: float) -> _Failures:
     known = place.failures.get(address, _Failures())
-    if is_fit or known.rounds + 1 < FAILED_ROUNDS:
-        return known._replace(rounds=0 if is_fit else known.rounds + 1)
-    times = (known.times if now < known.shunned_until + MAX_SHUN_S else 0) + (known.rounds + 1 == FAILED_ROUNDS)
-    return _Failures(known.rounds + 1, times, now + grow_delay(FIRST_SHUN_S, max_s=MAX_SHUN_S, steps=times - 1))
+    rounds = 0 if is_fit else known.rounds + 1
+    if rounds < FAILED_ROUNDS or not (is_blamed and known.was_fit):
+        return known._replace(rounds=rounds, was_fit=known.was_fit or is_fit)
+    times = (known.times if now < known.shunned_until + MAX_SHUN_S else 0) + (rounds == FAILED_ROUNDS)
+    return _Failures(rounds, times, now + grow_delay(FIRST_SHUN_S, max_s=MAX_SHUN_S, steps=times - 1), was_fit=True)
 
 
 def _move(place: Place, heard: Mapping[str, Standing], fit: Sequence[str], now: float) -> str:
@@ -123,8 +130,7 @@ def _move(place: Place, heard: Mapping[str, Standing], fit: Sequence[str], now: 
         return ""
     if not wanted:
         return ""
-    rest = sorted((*place.order[1:], place.holder), key=lambda each: each not in able)
-    _set_order(place, place.term + 1, dict.fromkeys((wanted[0], *able, *rest)))
+    _set_order(place, place.term + 1, dict.fromkeys((wanted[0], *able, *place.order[1:], place.holder)))
     return reason
 
 

@@ -72,14 +72,16 @@ class Speeds:
         self._count = self._retried_at = 0
 
     def record(self, process: Process, call: Pace, now: float) -> None:
-        speed = self._members.get(process[:2]) or self._members.setdefault(process[:2], Speed())
+        if (speed := self._members.get(process[:2])) is None:
+            former = self._members.pop((process.host, ""), None) if process.name == process.address else None
+            speed = self._members[process[:2]] = former or Speed()
         is_first = all(each.process != process for each in reversed(speed.calls))
         speed.calls.append(Timed(process, now, call.work_s, call.needed_slots, is_first))
         speed.ranked_s = sorted(each.work_s for each in islice(reversed(speed.calls), RANKED_CALLS))
         speed.number = self._count = self._count + 1
 
     def forget_address(self, process: Process) -> None:
-        """A member without a name never comes back, but its calls still tell of its host."""
+        """A member without a name never comes back, so its calls go to the next such member of its host."""
         if (speed := self._members.pop((process.host, process.address), None)) is not None:
             self._members[process.host, ""] = speed
 
@@ -100,8 +102,8 @@ class Speeds:
         }
 
     def _is_due(self, speed: Speed, best: Speed) -> bool:
-        """Each call that confirms an estimate doubles the pause, until the retries cost little."""
-        pause = min(2 ** len(speed.ranked_s), (speed.median_s / best.median_s - 1) / RETRY_COST)
+        """Each call that confirms an estimate triples the pause, until the retries cost little."""
+        pause = min(3 ** (len(speed.ranked_s) - 1), (speed.median_s / best.median_s - 1) / RETRY_COST)
         return self._count >= max(speed.number, self._retried_at) + pause
 
     def record_retry(self) -> None:
@@ -118,11 +120,17 @@ class Speeds:
         return sum(sum(each.ranked_s) for each in self._members.values())
 
     def measure(self, process: Process, *, since: float) -> tuple[Pace, Pace, Pace]:
-        """Return the calls of a process, those of its member's earlier processes, and its first call."""
+        """Return the calls of a process since a time, all those of its member's earlier ones, and its first call."""
         calls = self._members.get(process[:2], Speed()).calls
-        own, others = ([each for each in calls if (each.process == process) is same] for same in (True, False))
-        former = [each for each in others if each.process.release != process.release] or others
-        return _add_lately(own, since), _add_lately(former, since), _add(each for each in own if each.is_first)
+        own = [each for each in calls if each.process == process and not each.is_first]
+        late = [each for each in own if each.at >= since]
+        others = [each for each in calls if each.process != process and not each.is_first]
+        return (
+            # Earlier calls may have had other inputs, so they only fill a lack.
+            _add(late if len(late) >= MIN_TIMED_CALLS else own[-EARLIER_CALLS:]),
+            _add([each for each in others if each.process.release != process.release] or others),
+            _add(each for each in calls if each.process == process and each.is_first),
+        )
 
 
 def is_slower(durations_s: Sequence[float], others_s: Sequence[float]) -> bool:
@@ -139,13 +147,6 @@ def _shorten(seconds: float) -> float:
 
 def _may_belong(name: str, agent: str) -> bool:
     return "/" not in name or name.startswith(f"{agent}/")
-
-
-def _add_lately(calls: Iterable[Timed], since: float) -> Pace:
-    """Earlier calls may have had other inputs, so they only fill a lack."""
-    warm = [each for each in calls if not each.is_first]
-    late = [each for each in warm if each.at >= since]
-    return _add(late if len(late) >= MIN_TIMED_CALLS else warm[-EARLIER_CALLS:])
 
 
 def _add(calls: Iterable[Timed]) -> Pace:

@@ -35,7 +35,12 @@ def main() -> None:
             calls = running.balancer.list_calls("Worker", call_id=request["id"], caller="")
             _say(sum(each.size == request["size"] for each in calls))
             continue
-        if isinstance(request, dict):
+        if isinstance(request, dict) and "caller" in request:
+            _say(len(running.balancer.list_calls("Worker", call_id="", caller=request["caller"])))
+            continue
+        if isinstance(request, dict) and "order" in request:
+            _follow_order(running, request["order"], request["term"])
+        elif isinstance(request, dict):
             running.register(*map(registration, request["ports"]))
         elif request is not None:
             registered = [registration(port, incarnation=incarnation) for port, incarnation in request]
@@ -43,6 +48,15 @@ def main() -> None:
             running.expect_offered(*registered)
         _say(running.balancer.build_status().requests_answered)
     running.close()
+
+
+def _follow_order(running: RunningBalancer, order: list[str], term: int) -> None:
+    """Have a round in which all balancers of the order answer."""
+    (own,) = running.balancer.places.list_standings()
+    others = [{**own, "balancer": each, "order": tuple(order), "term": term} for each in order]
+    running.balancer.places.end_round(
+        [each for each in others if each["balancer"] != own["balancer"]], is_complete=True
+    )
 
 
 def _say(number: int) -> None:

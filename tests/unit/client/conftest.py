@@ -124,6 +124,10 @@ class BalancerProcess:
         """Return how many calls in its queue have this id and this size."""
         return self._ask({"id": call_id, "size": size})
 
+    def count_callers(self, part: str) -> int:
+        """Return how many calls in its queue have a caller with this in its name."""
+        return self._ask({"caller": part})
+
     def offer(self, registered: list[tuple[int, int]]) -> None:
         """Register exactly these ports with their incarnations, and wait until all are offered."""
         self._ask(registered)
@@ -131,6 +135,9 @@ class BalancerProcess:
     def register(self, ports: list[int]) -> None:
         """Register exactly these ports, whether servers answer there or not."""
         self._ask({"ports": ports})
+
+    def follow_order(self, order: list[str], term: int) -> None:
+        self._ask({"order": order, "term": term})
 
     def hang(self) -> None:
         """Suspend the process: its connections stay open, but it does not answer."""
@@ -180,6 +187,20 @@ class Field:
         self.balancers.append(balancer)
         self.offer()
         return balancer
+
+    def start_cluster(self, count: int, **spec: Any) -> None:
+        """Start balancers that share a queue, in the order of their addresses. The first has it."""
+        ports = sorted((self._stack.enter_context(reserved_port()) for _ in range(count)), key=str)
+        addresses = [f"127.0.0.1:{each}" for each in ports]
+        for number, port in enumerate(ports, 1):
+            self.start_balancer(port=port, host=f"a{number}", queue_balancers=addresses, **spec)
+        self._term = 0
+        self.move_queue(0)
+
+    def move_queue(self, number: int) -> None:
+        self._term += 1
+        for each in sorted(self.balancers, key=lambda each: each is not self.balancers[number]):
+            each.follow_order(self.addresses[number:] + self.addresses[:number], self._term)
 
     def start_worker(self, port: int = 0, **arguments: Any) -> EchoServer:
         """Start another worker, which no balancer offers yet."""

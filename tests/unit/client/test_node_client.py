@@ -139,3 +139,16 @@ def test__balancer_that_is_cut_off__is_left_until_it_is_back(make_field, start_n
     expect_waiting(second, 1)
     field.offer()
     expect_waiting(first, 1)
+
+
+def test__queue_moves__the_client_follows__and_needs_the_first_balancer_no_more(make_field, start_node):
+    field = make_field(workers=1, balancers=0, is_stock=True)
+    field.start_cluster(2, service=QUEUE)
+    (worker,), (first, second), node = field.workers, field.balancers, start_node(field.addresses)
+    node.send("hold")
+    wait_until(lambda: worker.requests, what="the first call")
+    node.send("b")
+    expect_waiting(first, 1)
+    field.move_queue(1)
+    wait_until(lambda: second.count_callers("via") == 0 < second.waiting, what="a stream without a relay")
+    assert worker.requests == [b"hold"]

@@ -119,6 +119,7 @@ VALUES: dict[str, list[Any]] = {
     "overlappingRuns": ["queue"],
     "password": ["{secret:second}"],
     "privateKeyFile": ["own.key", "copy.key"],
+    "queueHosts": [["a1"]],
     "ranking": ["original"],
     "requires": [["camera"]],
     "schedule": ["@daily"],

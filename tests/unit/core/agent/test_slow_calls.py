@@ -37,6 +37,8 @@ class Trial:
         self.now, self.events, self.numbers, self.then = 1.0, [], count(1), {}
         self.first_call_s = self.after = self.later_work_s = None
         self.elsewhere = ()
+        self.slowness = {}
+        """By address."""
 
     def arrive(self, busy):
         """Send calls at random times, so that this part of the old members is busy."""
@@ -73,6 +75,7 @@ class Trial:
         for grant in self.pool.grant(self.chance.random, now=self.now):
             if isinstance(grant, Grant):
                 work_s = self.work_s * self.draw(self.chance) * (self.factor if grant.slot.address == "new" else 1)
+                work_s *= self.slowness.get(grant.slot.address, 1)
                 if grant.slot.address == "new" and self.first_call_s:
                     work_s, self.first_call_s = self.first_call_s, None
                 self.later(work_s, lambda call=grant.slot.call: self._end(call))
@@ -81,19 +84,21 @@ class Trial:
         self.pool.end(call, End.ANSWERED, now=self.now)
         self.then.pop(call)()
 
-    def judge(self):
-        """Return the comparison when the change would go on, or has failed."""
-        addresses = [f"old{number}" for number in range(self.members)]
-        self.pool.set_members(dict.fromkeys(addresses, Offer(1)), now=self.now)
+    def judge(self, *, rests=False):
+        """Return the comparison when the change would go on, or has failed. The new process is that of `old0`."""
+        offers = {f"old{number}": Offer(1, name=f"W/{number}", release="1") for number in range(self.members)}
+        self.pool.set_members(offers, now=self.now)
         self.run(60)
+        if rests:
+            del offers["old0"]
         self.work_s = self.later_work_s or self.work_s
-        self.pool.set_members(dict.fromkeys(addresses := [*addresses, "new"], Offer(1)), now=self.now)
+        self.pool.set_members(offers := {**offers, "new": Offer(1, name="W/0", release="2")}, now=self.now)
         comparison, self.began_at = PaceComparison(), self.now
         here = self.members - len(self.elsewhere)
         while not comparison.failure and (comparison.is_in_doubt or self.now <= self.began_at + SETTLE_S):
             comparison = compare_pace(
                 comparison,
-                list(map(self._count, addresses)),
+                list(map(self._count, offers)),
                 new=["new"],
                 shared=[],
                 growth=Growth(here, self.after or here),
@@ -190,3 +195,37 @@ def test__further_members_of_the_same_change__count__also_for_other_hosts(elsewh
     trial.elsewhere, trial.after = elsewhere, after
     comparison = trial.judge()
     assert (comparison.slots, bool(comparison.failure)) == (4 if fails else 16, fails)
+
+
+def slow_member(factor, *, is_alone, kind="equal", seed=0):
+    """The member on trial is five times slower than the three others, which may be on another host."""
+    trial = Trial(factor, members=4, kind=kind, seed=seed).arrive(0.5)
+    trial.slowness, trial.elsewhere = {"old0": 5, "new": 5}, ("old1", "old2", "old3") * is_alone
+    return trial
+
+
+@pytest.mark.parametrize("kind", DURATIONS)
+@pytest.mark.parametrize("rests", [False, True])
+@pytest.mark.parametrize("is_alone", [False, True], ids=["beside fast members", "on a slow host"])
+def test__unchanged_code__passes_at_a_slow_member(is_alone, rests, kind):
+    assert not any(
+        slow_member(1, is_alone=is_alone, kind=kind, seed=each).judge(rests=rests).failure for each in range(5)
+    )
+
+
+@pytest.mark.parametrize("rests", [False, True])
+def test__slower_version_on_a_slow_host__fails_only_if_the_whole_pool_would_not_keep_up(rests):
+    harmless = slow_member(1.4, is_alone=True).judge(rests=rests)
+    assert harmless.is_slower(harmless.new)
+    assert not harmless.failure
+    assert slow_member(4, is_alone=True).judge(rests=rests).failure
+
+
+def test__host_that_has_never_had_a_call__passes__and_says_that_nothing_was_compared():
+    trial = Trial(5, members=3).arrive(0.5)
+    trial.elsewhere, trial.slowness = ("old1", "old2"), {"old0": 10_000}
+    comparison = trial.judge(rests=True)
+    assert not comparison.failure
+    assert comparison.describe_times().endswith(
+        "to compare that with, because this host has too few calls of the old one"
+    )

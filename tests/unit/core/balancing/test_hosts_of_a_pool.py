@@ -1,9 +1,11 @@
-"""Calls, and the starts of members on demand, go to the least busy host."""
+"""Calls, and the starts of members on demand, go to the fastest host, and of equal ones to the least busy."""
 
 from collections import Counter
 
+import pytest
 from support.pool_calls import find_address, make_call
 
+from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.balancing.calls import Client
 from quaestor_actors.core.balancing.members import Offer
 from quaestor_actors.core.balancing.pool import Pool
@@ -91,3 +93,36 @@ def test__further_members__start_where_fewest_run__within_each_host_s_bound():
     assert ask_both() == (0, 1)
     call(pool, 20)
     assert ask_both() == (1, 2)
+
+
+@pytest.mark.parametrize("name", ["W/1", ""], ids=["named", "of 0.5.0"])
+@pytest.mark.parametrize(("work_s", "expected"), [({"a": 3, "b": 1}, "ababab" + "b" * 6), ({"a": 1, "b": 1}, "ab" * 6)])
+def test__hosts_that_rest_after_each_call__show_their_speed__and_then_the_fastest_is_woken(work_s, expected, name):
+    pool, woken = build_pool(), ""
+    for number in range(12):
+        supervisors = Supervisors(pool, 1)
+        assert [ask(supervisors, host, resting=2) for host in "ab"] == [0, 0]
+        pool.enter(each := make_call(), now=0)
+        (host,) = (host for host in "ab" if ask(supervisors, host, resting=2))
+        pool.set_members({f"{host}:{number}": Offer(1, name=name and f"{name}@{host}")}, now=0)
+        pool.grant(lambda: 0.99, now=0)
+        pool.end(each, End.ANSWERED, now=work_s[host])
+        pool.set_members({}, now=0)
+        woken += host
+    assert woken == expected
+
+
+def test__members_on_demand_of_another_host__do_not_keep_the_calls_from_a_process_on_trial():
+    supervisors = Supervisors(pool := build_pool("a:old", "a:new"), 1)
+    ask(supervisors, "b", resting=1)
+
+    def list_chosen(*times):
+        for now in times:
+            pool.enter(each := make_call(), now=now)
+            pool.grant(lambda: 0.99, now=now)
+            pool.end(each, End.ANSWERED, now=now)
+            yield find_address(each)
+
+    assert set(list_chosen(0, 0.1)) == {"a:old"}
+    pool.members["a:new"].mark_tried(0)
+    assert set(list_chosen(0.2, 0.3)) == {"a:old", "a:new"}

@@ -164,3 +164,14 @@ def test__bad_input_that_outnumbers_the_good_calls__is_reported_as_that_alone():
     troubles = judge_kinds(60, (1, {"kind": "POST /predict"}), bad)
     assert {each.cause for each in troubles if each} == {"bad_input"}
     assert "calls of POST /predict from 10.0.0.9 have failed" in troubles[-1].reason
+
+
+@pytest.mark.parametrize(("key", "cause"), [("split", "two_queues"), ("idle", "idle_slots")])
+def test__queue_that_wastes_slots__is_a_trouble__and_explains_an_overload(key, cause):
+    pool, tally = FULL._replace(**{key: (7, "as seen")}), Tally(MetricCounterFile(None), has_queue=True)
+    assert find_trouble(tally, pool, all_fail=False, now=START) == (cause, START - 7, "as seen")
+    for now in range(START, START + 60):
+        for result in (CallResult.ANSWERED, CallResult.EXPIRED_WAITING) * 5:
+            tally.count_call(make_record(result, 0.1, 0.1), now=now)
+    trouble = find_trouble(tally, pool, all_fail=False, now=now)
+    assert (trouble.cause, trouble.reason.rpartition("; ")[2]) == ("overloaded", "as seen")
