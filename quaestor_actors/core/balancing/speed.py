@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Iterable, Sequence
 from functools import reduce
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 from quaestor_actors.core.balancing.pace import MIN_TIMED_CALLS, Pace, measure_call
@@ -24,7 +24,7 @@ EARLIER_CALLS = 20
 MARGIN, MARGIN_S = 1.15, 0.005
 """A call is longer than another only if it exceeds both."""
 EVIDENCE = 1.9
-"""In standard errors. Three calls at each of two members can just reach it."""
+"""In standard errors. With less, equal members would often get unequal shares."""
 RETRY_COST = 0.02
 """The part of the calls' time that may go into finding out whether a slower member still is."""
 
@@ -90,15 +90,27 @@ class Speeds:
     def find_slower(self, processes: Iterable[Process]) -> dict[Process, bool]:
         """Return those that are slower than the fastest of them, each with whether it is time to try it again.
 
-        One whose last call was quick is not among them, so a wrong estimate mends itself after a single retry.
+        The calls of a whole host show that sooner than those of one member. A member whose last call was quick is never
+        among them, so a wrong estimate mends itself after a single retry.
         """
         known = {each: speed for each in processes if (speed := self._members.get(each[:2]))}
         known = {each: speed for each, speed in known.items() if len(speed.calls) >= MIN_TIMED_CALLS}
-        best = min(known.values(), key=lambda each: each.median_s, default=Speed())
-        return {
-            each: self._is_due(speed, best)
+        if (fastest := min(known, key=lambda each: known[each].median_s, default=None)) is None:
+            return {}
+        best, hosts = known[fastest], defaultdict[str, list[Speed]](list)
+        for each, speed in known.items():
+            hosts[each.host].append(speed)
+        suspects = [
+            each
             for each, speed in known.items()
-            if _shorten(speed.calls[-1].work_s) > best.median_s and is_slower(speed.ranked_s, best.ranked_s)
+            if _shorten(min(speed.calls[-1].work_s, speed.median_s)) > best.median_s
+        ]
+        others = {each.host for each in suspects} - {fastest.host}
+        slow_hosts = {each for each in others if is_slower(_merge(hosts[each]), _merge(hosts[fastest.host]))}
+        return {
+            each: self._is_due(known[each], best)
+            for each in suspects
+            if each.host in slow_hosts or is_slower(known[each].ranked_s, best.ranked_s)
         }
 
     def _is_due(self, speed: Speed, best: Speed) -> bool:
@@ -111,8 +123,7 @@ class Speeds:
 
     def rank_agent(self, agent: str, host: str) -> list[float]:
         """Return the sorted durations of an agent's members on a host, also of those at rest."""
-        own = (each for (at, name), each in self._members.items() if at == host and _may_belong(name, agent))
-        return sorted(seconds for each in own for seconds in each.ranked_s)
+        return _merge(each for (at, name), each in self._members.items() if at == host and _may_belong(name, agent))
 
     # For trials
 
@@ -139,6 +150,10 @@ def is_slower(durations_s: Sequence[float], others_s: Sequence[float]) -> bool:
         return False
     pairs, longer = count * other_count, sum(bisect_left(others_s, _shorten(each)) for each in durations_s)
     return longer - pairs / 2 >= EVIDENCE * math.sqrt(pairs * (count + other_count + 1) / 12)
+
+
+def _merge(speeds: Iterable[Speed]) -> list[float]:
+    return sorted(chain.from_iterable(each.ranked_s for each in speeds))
 
 
 def _shorten(seconds: float) -> float:

@@ -68,8 +68,9 @@ def site(tmp_path):
         "probe": "tcp",
         "hosts": ["a2", "a3"],
     }
-    service = {"queue": True, "requestCapacity": 1, "gateway": {"port": 8000, "host": "0.0.0.0"}}
-    agents = f"- agentType: LoadBalancer\n- {json.dumps(worker)}\nloadBalancerConfig: {{services: {{W: {json.dumps(service)}}}}}"
+    service = {"queue": True, "requestCapacity": 1, "gateway": {"port": 8000, "host": "0.0.0.0"}}  # noqa: S104 - in namespaces
+    balancer = json.dumps({"services": {"W": service}})
+    agents = f"- agentType: LoadBalancer\n- {json.dumps(worker)}\nloadBalancerConfig: {balancer}"
     alerts = f"notify: {{log: {{program: tee -a {tmp_path}/alerts, unhealthySeconds: 1}}}}"
     cluster = f"etcd: {{dataDirectory: data}}\nmemberPorts: {MEMBER_PORTS}\n{alerts}"
     with host_networks(4) as networks, ExitStack() as stack:
@@ -161,6 +162,7 @@ def test__host_and_client_of_0_5_0__share_the_queue_with_the_others(site, tmp_pa
     expect_one_queue(networks)
 
     assert first.run("down", "--members").returncode == 0
+    first.launcher.wait()
     holder = await_holder(hosts[1:], {"a2", "a3"})
     first.prefix = own_prefix
     first.launch()

@@ -17,7 +17,7 @@ BUSY = {"used_s": 0.0, "called_s": 0.0}
 class Cluster:
     def __init__(self, names="abc"):
         self.names, self.now, self.cut, self.reasons, self.has_earlier_version = names, 0.0, set(), [], False
-        self.facts = {each: USUAL | IDLE for each in names}
+        self.facts = dict.fromkeys(names, USUAL | IDLE)
         self.places = {each: Place(own=each, order=tuple(names)) for each in names}
         self.run(1)
 
