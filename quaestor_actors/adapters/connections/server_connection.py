@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import errno
 import re
 import time
 from collections import deque
@@ -14,7 +13,6 @@ import grpc
 
 from quaestor_actors.adapters.connections.awake_timeout import AwakeTimeout
 from quaestor_actors.core.diagnosis.other_protocol import describe_other_protocol
-from quaestor_actors.core.location import UNIX_SOCKET_PREFIX, split_address
 from quaestor_actors.errors import OperationError
 
 Credentials = Callable[[], grpc.ChannelCredentials]
@@ -39,9 +37,6 @@ _CHANNEL_OPTIONS = (
 )
 
 _FINAL_STATES = frozenset({grpc.ChannelConnectivity.READY, grpc.ChannelConnectivity.TRANSIENT_FAILURE})
-
-_NO_ROUTE = frozenset({errno.EHOSTUNREACH, errno.ENETUNREACH, errno.EINVAL, errno.EACCES, errno.EPERM})
-"""The last three come from a routing rule or a firewall of this host."""
 
 _BROKEN_CODES = frozenset(
     {
@@ -109,14 +104,14 @@ def explain_connection_failure(channel: grpc.aio.Channel, error: grpc.aio.AioRpc
     return cause if is_from_tls else describe_other_protocol(details) or details.rsplit(": ", maxsplit=1)[-1]
 
 
-async def is_server_responsive(server: ServerTarget, *, timeout_s: float, needs_route: bool = False) -> bool:
+async def is_server_responsive(server: ServerTarget, *, timeout_s: float, must_accept: bool = False) -> bool:
     """Return whether a server answers a new connection, however busy its handlers are.
 
     gRPC reports a connection as ready when the server has sent its HTTP/2 settings. They come from the server's
     transport, like the answers to pings. The kernel accepts connections for a process that is stopped or hangs, but it
     sends no settings. Pings on the old connection would not work: servers disconnect a client that sends more than one
-    in five minutes without a call (`too_many_pings`). A refused connection counts as an answer, too.
-    So does any other error, unless the caller `needs_route`, and the network says that there is none.
+    in five minutes without a call (`too_many_pings`). A connection that fails at once counts as an answer, too,
+    unless the server `must_accept` it: on the way to another host, a firewall or a router may have refused it.
     """
     try:
         channel = connect(server)
@@ -125,24 +120,11 @@ async def is_server_responsive(server: ServerTarget, *, timeout_s: float, needs_
         return True
     try:
         async with AwakeTimeout(min(timeout_s, MAX_CONNECT_TIMEOUT_S)):
-            has_failed = await await_connection(channel) is grpc.ChannelConnectivity.TRANSIENT_FAILURE
-            return not (has_failed and needs_route and await _lacks_route(server[0]))
+            return await await_connection(channel) is grpc.ChannelConnectivity.READY or not must_accept
     except TimeoutError:
         return False
     finally:
         await channel.close()
-
-
-async def _lacks_route(address: str) -> bool:
-    """The state of a gRPC channel does not tell why it has failed."""
-    if address.startswith(UNIX_SOCKET_PREFIX):
-        return False
-    try:
-        transport, _ = await asyncio.get_running_loop().create_connection(asyncio.Protocol, *split_address(address))
-    except OSError as error:
-        return error.errno in _NO_ROUTE
-    transport.close()
-    return False
 
 
 def to_printable_line(details: str | None, *, max_length: int = MAX_DETAIL_LENGTH) -> str:

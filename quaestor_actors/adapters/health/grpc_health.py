@@ -236,10 +236,10 @@ class HealthWatch(Generic[Key]):
         return watched is not None and watched.shared.link.has_low_stream_limit
 
     async def is_server_responsive(self, key: Key, timeout_s: float) -> bool:
-        """Return whether a target's server answers a new connection, however busy it is."""
+        """Return whether a target's server accepts a new connection, however busy it is."""
         if (watched := self._watched.get(key)) is None:
             return False
-        return await is_server_responsive(watched.shared.link.server, timeout_s=timeout_s, needs_route=True)
+        return await is_server_responsive(watched.shared.link.server, timeout_s=timeout_s, must_accept=True)
 
     async def close(self) -> None:
         tasks = {watched.shared.task for watched in self._watched.values()}

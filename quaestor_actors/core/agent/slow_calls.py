@@ -52,6 +52,8 @@ class PaceComparison:
     """All old processes on this host."""
     slots: float = 0
     """Those of the service after the change."""
+    room: float = 0
+    """The same, in slots that are as slow as the members on trial have always been."""
     began_at: float | None = None
     """When a new process was first seen."""
     suspected_since: float | None = None
@@ -76,7 +78,7 @@ class PaceComparison:
         return new.calls > 0 and self.old.calls >= MIN_TIMED_CALLS and new.mean_s >= SLOWER * self.old.mean_s
 
     def may_be_too_slow(self, new: Pace) -> bool:
-        return self.is_slower(new) and new.needed_slots > self.slots * new.calls > 0
+        return self.is_slower(new) and new.needed_slots > self.room * new.calls > 0
 
     def is_too_slow(self, evidence: float) -> bool:
         """Return whether neither a few long calls nor a few more arrivals explain that."""
@@ -84,7 +86,7 @@ class PaceComparison:
         if new.calls < MIN_TIMED_CALLS or not self.may_be_too_slow(new) or new.measure_lag(old) < evidence:
             return False
         needed = new.needed_slots * min(1, (new.typical_s / old.typical_s) / (new.mean_s / old.mean_s))
-        return needed - (evidence - 1) * math.sqrt(needed) > self.slots * new.calls
+        return needed - (evidence - 1) * math.sqrt(needed) > self.room * new.calls
 
 
 def compare_pace(
@@ -106,8 +108,8 @@ def compare_pace(
     comparison.former = former if former.calls >= MIN_TIMED_CALLS else before.former
     if tried:
         comparison.began_at = now if before.began_at is None else before.began_at
-        slots, own = max(_count_slots(each, counts, growth) for each in tried), tried[0].slots[0]
-        comparison.slots = max(before.slots, own + (slots - own) * _measure_lead(others, comparison.old))
+        comparison.slots = max(before.slots, *(_count_slots(each, counts, growth) for each in tried))
+        comparison.room = max(before.room, comparison.slots * _measure_lead(others, comparison.old))
         running = max((Pace(*each.running) for each in tried), key=lambda each: each.work_s)
         _judge(comparison, running, is_settled=now >= comparison.began_at + settle_s, now=now)
         old_s = (max(each.stuck_s, Pace(*each.running).work_s) for each in counts if each.address not in new)
@@ -129,7 +131,7 @@ def _add_former(tried: Iterable[LocationCallCounts]) -> Pace:
 
 
 def _measure_lead(others: Iterable[LocationCallCounts], old: Pace) -> float:
-    """Return how many slots of the members on trial do the work of one elsewhere. It is 1 unless these are slower."""
+    """Return how many slots of the members on trial do the work of an average one. It is 1 unless they are slower."""
     paces = [pace for each in others if min((pace := Pace(*each.pace)).calls, old.calls) >= MIN_TIMED_CALLS]
     leads = [max(1, old.mean_s / each.mean_s) if old.measure_lag(each) >= EVIDENCE_AT_LAST else 1 for each in paces]
     return sum(leads) / len(leads) if leads else 1.0
@@ -155,7 +157,8 @@ def _judge(comparison: PaceComparison, running: Pace, *, is_settled: bool, now: 
     if comparison.is_too_slow(EVIDENCE_AT_LAST if is_last_chance else EVIDENCE):
         comparison.is_in_doubt = True
         if is_settled or is_last_chance or new.calls >= ENOUGH_CALLS:
-            needed = f"would need at least {new.needed_slots / new.calls:.1f} slots, and get {comparison.slots:.0f}"
+            slots = new.needed_slots / new.calls * comparison.slots / comparison.room
+            needed = f"would need at least {slots:.1f} slots, and get {comparison.slots:.0f}"
             comparison.failure = f"{comparison.describe_times()}; the present calls {needed}"
 
 

@@ -12,7 +12,8 @@ from quaestor_actors.core.duration import format_duration
 
 SPAN_S = 3.0
 """The share of idle slots is averaged over about so long."""
-IDLE_SHARE = 0.2
+IDLE_SHARE = 0.15
+"""The way of a far client to its member usually wastes as much again, but the queue does not see that."""
 LASTING_S = 10.0
 
 

@@ -209,6 +209,11 @@ class Member:
         """Whether the reports still come that show the end of its given-up calls."""
         return self.is_offered and self.has_reports
 
+    @property
+    def is_failing(self) -> bool:
+        """Whether it has failed its last few calls, or all that it has had."""
+        return self.failures_in_a_row >= (MIN_FAILURES_TO_EJECT if self.answered_at > -math.inf else 1)
+
     def fails(self, caller: Caller) -> bool:
         """Return whether the last few calls here have failed, of all callers or of this one."""
         return max(self.failures_in_a_row, caller.count_failures(self.address)) >= MIN_FAILURES_TO_EJECT

@@ -23,6 +23,8 @@ FAILED_ROUNDS = 2
 """In a row. A balancer that restarts is back sooner, and keeps the queue."""
 FIRST_SHUN_S, MAX_SHUN_S = 10.0, 600.0
 """For so long after a failure, a balancer gets the queue only if no other can. That doubles with each failure."""
+SETTLING_S = 15.0
+"""After a host has left or returned, the balancers differ in the members that they reach only because some are late."""
 OVERLAPS = 3
 OVERLAP_GAP_RANGE_S = 1.5, 30.0
 """Between two of them. A move causes one, whose time each round gives a little differently."""
@@ -44,6 +46,9 @@ class Place:
     term: int = 0
     failures: Mapping[str, _Failures] = field(default_factory=dict)
     """By address."""
+    lost: frozenset[str] = frozenset()
+    """The balancers that have ceased to answer."""
+    settles_at: float = -math.inf
     overlaps: int = 0
     """How often this balancer and a `rival` were found to have calls at the same time."""
     overlapped_since: float = -math.inf
@@ -81,7 +86,10 @@ def review(before: Place, standings: Sequence[Standing], *, has_earlier_version:
     """
     place, reason = draft(before), ""
     heard = {each["balancer"]: each for each in standings if each["balancer"] in before.order}
-    most = max(each["members"] for each in heard.values())
+    silent = (at for at, each in before.failures.items() if at not in heard and each.was_fit)
+    place.lost = frozenset(at for at in silent if before.failures[at].rounds + 1 >= FAILED_ROUNDS)
+    place.settles_at = before.settles_at if place.lost == before.lost else now + SETTLING_S
+    most = max(each["members"] for each in heard.values()) if now >= place.settles_at else 0
     fit = [at for at in before.order if at in heard and not (heard[at]["is_cut_off"] and heard[at]["members"] < most)]
     majority = 2 * len(heard) - len(before.order)
     # A host that hears too few others blames itself. It must not take the queue, or it would have it at each return.

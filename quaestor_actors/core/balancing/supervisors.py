@@ -21,7 +21,7 @@ from quaestor_actors.core.balancing.effects import Overrun, PollLoad
 from quaestor_actors.core.balancing.members import KEEP_S, Member
 from quaestor_actors.core.balancing.pool import Orders, Pool
 from quaestor_actors.core.balancing.slot import HELD
-from quaestor_actors.core.balancing.speed import RANKED_CALLS, is_slower
+from quaestor_actors.core.balancing.speed import is_slower
 from quaestor_actors.core.member.state import Slots
 from quaestor_actors.core.pool_question import ASK_INTERVAL_S, PoolAnswer, PoolQuestion
 from quaestor_actors.util.recently_used import RecentlyUsed
@@ -31,6 +31,8 @@ OFFER_WAIT_S = 5.0
 FAILED_STARTS_WAIT_S = 10.0
 """How long a gateway's call waits while all members keep failing to start. Unlike other calls, it has no deadline."""
 MAX_SPOILED = 1_000
+FAILING_S = 600.0
+"""For so long after its members have failed their calls, a host is woken last."""
 
 _Key = tuple[str, str]
 """An agent and its host."""
@@ -56,6 +58,9 @@ class Supervisors:
         self._pool, self._capacity = pool, capacity
         self._supplies: dict[_Key, _Supply] = {}
         self._announced = Counter[_Key]()
+        self._turns = Counter[_Key]()
+        """How often each has woken members."""
+        self._failed_at: dict[_Key, float] = {}
         self._spoiled: dict[str, str] = {}
         """The reasons, by address."""
         self._spoiled_at = RecentlyUsed[tuple[str, str], float](MAX_SPOILED)
@@ -143,6 +148,9 @@ class Supervisors:
         supply = self._supplies[key] = _Supply(question, now, new | unoffered)
         self._update_pool(now)
         supply.woken, self._announced[key] = self._plan_starts(now)[key], 0
+        self._turns[key] += bool(supply.woken)
+        if serving := self._list_known(question["serving"]):
+            self._failed_at[key] = now if all(each.is_failing for each in serving) else -math.inf
         return supply.woken
 
     def _list_known(self, addresses: Iterable[str]) -> list[Member]:
@@ -210,8 +218,7 @@ class Supervisors:
     def _plan_starts(self, now: float) -> Counter[_Key]:
         """Return the members to wake for the calls that no free or starting one can take.
 
-        They are on the fastest hosts, and there on the least busy. Of equal hosts, the one with the fewest timed calls
-        is first, so that each shows its speed.
+        They are on the fastest hosts, and there on the least busy. Equal hosts take turns, so each shows its speed.
         """
         pool, supplies, starts = self._pool, self._supplies, Counter[_Key]()
         coming = sum(self._count_coming(each, now) for each in supplies.values())
@@ -227,10 +234,11 @@ class Supervisors:
         times = {key: kind.speeds.rank_agent(*key) for key in able}
         faster = {key: sum(is_slower(times[key], each) for each in times.values()) for key in able}
 
-        def rank(key: _Key) -> tuple[int, float, float, int, _Key]:
+        def rank(key: _Key) -> tuple[bool, int, float, float, int, _Key]:
             awake = len(supplies[key].question["serving"]) + supplies[key].question["starting"] + supplies[key].woken
             share = (awake + starts[key]) / (awake + supplies[key].resting)
-            return faster[key], share, busy.get(key[1], 0.0), min(len(times[key]), RANKED_CALLS), key
+            is_failing = now < self._failed_at.get(key, -math.inf) + FAILING_S
+            return is_failing, faster[key], share, busy.get(key[1], 0.0), self._turns[key], key
 
         while lacking > 0 and (able := [key for key in able if supplies[key].resting > starts[key]]):
             starts[min(able, key=rank)] += 1

@@ -109,3 +109,10 @@ def test__server_without_tls__is_named_as_the_cause(loop: LoopThread) -> None:
 def test__refused_connection__is_the_cause(loop: LoopThread) -> None:
     with reserved_port() as port:
         assert failure(loop, (f"127.0.0.1:{port}", None)) == "Connection refused"
+
+
+def test__refusal__is_no_sign_of_life_for_a_balancer(loop: LoopThread) -> None:
+    with reserved_port() as port:
+        server = f"127.0.0.1:{port}", None
+        assert answers(loop, server)
+        assert not loop.call(is_server_responsive(server, timeout_s=10, must_accept=True)).result(20)

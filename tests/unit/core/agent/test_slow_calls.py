@@ -119,7 +119,7 @@ class Trial:
             running=running,
             former={"": former},
             stuck_s=stuck_s,
-            slots=(slots, self.members + 1),
+            slots=(slots, self.pool.members.count_slots()),
             is_elsewhere=address in self.elsewhere,
         )
 
@@ -218,7 +218,7 @@ def test__slower_version_on_a_slow_host__fails_only_if_the_whole_pool_would_not_
     harmless = slow_member(1.4, is_alone=True).judge(rests=rests)
     assert harmless.is_slower(harmless.new)
     assert not harmless.failure
-    assert slow_member(4, is_alone=True).judge(rests=rests).failure
+    assert slow_member(4, is_alone=True).judge(rests=rests).failure.endswith("slots, and get 4")
 
 
 def test__host_that_has_never_had_a_call__passes__and_says_that_nothing_was_compared():

@@ -95,21 +95,30 @@ def test__further_members__start_where_fewest_run__within_each_host_s_bound():
     assert ask_both() == (1, 2)
 
 
-@pytest.mark.parametrize("name", ["W/1", ""], ids=["named", "of 0.5.0"])
-@pytest.mark.parametrize(("work_s", "expected"), [({"a": 3, "b": 1}, "ababab" + "b" * 6), ({"a": 1, "b": 1}, "ab" * 6)])
-def test__hosts_that_rest_after_each_call__show_their_speed__and_then_the_fastest_is_woken(work_s, expected, name):
-    pool, woken = build_pool(), ""
+def list_woken(work_s, *, name="W/1", failing=""):
+    """Make twelve calls, after each of which its member rests. From the seventh on, those at `failing` fail."""
+    supervisors, woken = Supervisors(pool := build_pool(), 1), ""
     for number in range(12):
-        supervisors = Supervisors(pool, 1)
         assert [ask(supervisors, host, resting=2) for host in "ab"] == [0, 0]
         pool.enter(each := make_call(), now=0)
         (host,) = (host for host in "ab" if ask(supervisors, host, resting=2))
-        pool.set_members({f"{host}:{number}": Offer(1, name=name and f"{name}@{host}")}, now=0)
+        pool.set_members({(address := f"{host}:{number}"): Offer(1, name=name and f"{name}@{host}")}, now=0)
         pool.grant(lambda: 0.99, now=0)
-        pool.end(each, End.ANSWERED, now=work_s[host])
+        pool.end(each, End.FAILED if host == failing and number >= 6 else End.ANSWERED, now=work_s[host])
+        ask(supervisors, host, serving=(address,), resting=1)
         pool.set_members({}, now=0)
         woken += host
-    assert woken == expected
+    return woken
+
+
+@pytest.mark.parametrize("name", ["W/1", ""], ids=["named", "of 0.5.0"])
+def test__hosts_at_rest__take_turns_until_one_has_shown_that_it_is_faster(name):
+    assert list_woken({"a": 3, "b": 1}, name=name) == "ababab" + "bbbbbb"
+    assert list_woken({"a": 1, "b": 1}, name=name) == "ababab" + "ababab"
+
+
+def test__host_whose_member_has_failed_its_calls__is_woken_last__even_the_fastest():
+    assert list_woken({"a": 3, "b": 1}, failing="b") == "ababab" + "baaaaa"
 
 
 def test__members_on_demand_of_another_host__do_not_keep_the_calls_from_a_process_on_trial():

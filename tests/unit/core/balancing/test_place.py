@@ -17,7 +17,7 @@ BUSY = {"used_s": 0.0, "called_s": 0.0}
 class Cluster:
     def __init__(self, names="abc"):
         self.names, self.now, self.cut, self.reasons, self.has_earlier_version = names, 0.0, set(), [], False
-        self.facts = dict.fromkeys(names, USUAL | IDLE)
+        self.facts = {each: {**USUAL, **IDLE} for each in names}
         self.places = {each: Place(own=each, order=tuple(names)) for each in names}
         self.run(1)
 
@@ -108,6 +108,19 @@ def test__holder_without_members__is_left_if_its_callers_are_far(is_far, has_mem
     cluster.facts["a"] |= {"has_far_callers": is_far, "has_members": has_members}
     cluster.facts["b"] |= {"has_members": False}
     assert (cluster.run(1), cluster.run(100)) == (holder, holder)
+
+
+def test__host_is_lost_with_its_members__the_queue_does_not_go_to_one_that_has_yet_to_notice():
+    cluster = Cluster()
+    cluster.cut = {frozenset("ac"), frozenset("bc")}
+    cluster.facts["a"] |= {"members": 2, "is_cut_off": True}
+    assert cluster.run(12) == "a"
+
+
+def test__flapping_host_reaches_the_members_first_after_its_return__the_queue_stays_away():
+    cluster = Cluster("ab")
+    cluster.facts["b"] |= BUSY | {"members": 2, "is_cut_off": True}
+    assert {cluster.unplug("a", 5, then=6) for _ in range(3)} == {"b"}
 
 
 def test__named_host__gets_the_queue_back__later_after_each_failure():
