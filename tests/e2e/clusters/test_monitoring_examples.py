@@ -180,7 +180,8 @@ def is_proven(pages: Mapping[str, str]) -> bool:
 def names_of_rules() -> set[str]:
     """Return those that the story fires. Its service has only one problem at a time."""
     rules = yaml.safe_load((EXAMPLE / "quaestor.rules.yml").read_text())["groups"][0]["rules"]
-    return {rule["alert"] for rule in rules} - {"QuaestorCallsLost", "QuaestorBadInput"}
+    other_problems = {"QuaestorCallsLost", "QuaestorBadInput", "QuaestorQueueMisplaced"}
+    return {rule["alert"] for rule in rules} - other_problems
 
 
 @pytest.mark.before_release
@@ -203,7 +204,13 @@ def test__members_that_all_rest__wake_nobody(story: Story, tmp_path: Path) -> No
 def test__each_problem_of_a_service__fires_one_alert(story: Story, tmp_path: Path, cause: Cause) -> None:
     series = rf'(?m)^(quaestor_service_problem\S*problem="{cause}"\S*) .*'
     troubled = {host: re.sub(series, r"\1 1", page) for host, page in story.healthy.items()}
-    alerts = {Cause.STALLED: "CallsStalled", Cause.NO_MEMBER: "CallsStalled", Cause.BAD_INPUT: "BadInput"}
+    alerts = {
+        Cause.STALLED: "CallsStalled",
+        Cause.NO_MEMBER: "CallsStalled",
+        Cause.BAD_INPUT: "BadInput",
+        Cause.TWO_QUEUES: "QueueMisplaced",
+        Cause.IDLE_SLOTS: "QueueMisplaced",
+    }
     expected = "Quaestor" + alerts.get(cause, "CallsLost")
     expect_firing(tmp_path, [Phase(story.healthy, 20), Phase(troubled, 5)], {expected})
 

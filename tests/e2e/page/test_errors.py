@@ -6,6 +6,7 @@ import json
 import os
 import re
 import signal
+from contextlib import suppress
 from pathlib import Path
 
 import jsonschema
@@ -94,7 +95,8 @@ def test__queue__shows_its_waiting_and_lost_calls__and_the_return_of_its_members
         try:
             expect(page.locator("#problems")).to_contain_text("balancer: does not answer")
         finally:
-            os.kill(balancer, signal.SIGCONT)
+            with suppress(ProcessLookupError):  # The root replaces a balancer that hangs for long.
+                os.kill(balancer, signal.SIGCONT)
 
 
 @pytest.mark.before_release
