@@ -1,6 +1,7 @@
 """Real balancers that share a queue, and clients that come to the wrong one."""
 
 import queue
+import time
 
 import grpc
 import pytest
@@ -31,7 +32,7 @@ def await_relay(channel, holder):
                 requests,
                 responses,
             )
-        except grpc.RpcError, AssertionError:
+        except grpc.RpcError, TimeoutError:
             requests.put(None)
             return None
 
@@ -45,16 +46,19 @@ def test__queue_moves__calls_keep_their_slots_and_places(make_field, connect):
     clients = [connect([each]) for each in field.addresses]
     held = clients[0].start(b"hold")
     wait_until(lambda: worker.requests, what="the first call")
-    calls = []
-    for number, client in enumerate(clients * 2, 1):
-        calls.append(client.start(b"%d" % number))
-        wait_until(lambda: first.waiting == len(calls), what="the call in the queue")
+    calls = [each.start(b"early") for each in clients]
+    wait_until(lambda: first.waiting == 2, what="the early calls in the queue")
+    # A call's age reaches the next balancer only to within the time that its client needs to connect.
+    time.sleep(1)
+    calls += [each.start(b"late") for each in clients]
+    wait_until(lambda: first.waiting == 4, what="the late calls in the queue")
     field.move_queue(1)
     wait_until(lambda: (second.waiting, second.count_callers("via")) == (4, 0), what="the calls at the new holder")
     assert (first.waiting, worker.requests) == (0, [b"hold"])
     worker.held.set_result(None)
-    assert [each.result() for each in (held, *calls)] == [worker.answer(each) for each in ("hold", *"1234")]
-    assert worker.requests == [b"hold", b"1", b"2", b"3", b"4"]
+    order = ["hold", "early", "early", "late", "late"]
+    assert [each.result() for each in (held, *calls)] == [worker.answer(each) for each in order]
+    assert worker.requests == [each.encode() for each in order]
 
 
 @pytest.mark.parametrize("has_tls", [False, pytest.param(True, marks=pytest.mark.long)])
