@@ -240,9 +240,10 @@ class ServiceQueues:
     def end_streams(self, service: str, status: _Status) -> None:
         """Their clients go on with their calls at another balancer."""
         with self._lock:
-            # Otherwise the slots that one client leaves would go to the next.
             pool = self._queues[service].pool
-            pool.members.paused_until = time.monotonic() + GATHERING_S if pool.clients else pool.members.paused_until
+            if pool.clients:
+                # Otherwise the slots that one client leaves would go to the next.
+                pool.members.paused_until = time.monotonic() + GATHERING_S
             for client in list(pool.clients):
                 self._end(client, status, is_moving=True)
 

@@ -8,14 +8,12 @@ from __future__ import annotations
 import math
 from collections import deque
 
-from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S
+from quaestor_actors.core.balancing.timing import CLIENT_ARRIVAL_S, CLIENT_SILENCE_S
 
 KEPT_TRIPS, MIN_TRIPS = 5, 3
 TIMING_INTERVAL_S = 1.0
 FAR_S = 0.015
 """A shorter round trip may be no more than a busy machine."""
-MAX_GRANT_S = 3.0
-"""A client that needs longer counts as hung."""
 CONNECT_S = 0.5
 """What a client gets in addition for its connection to a member."""
 RECONNECT_S = 30.0
@@ -48,12 +46,12 @@ class Distance:
 
     @property
     def usual_grant_s(self) -> float:
-        return min(CLIENT_ARRIVAL_S + 2 * self.most_s, MAX_GRANT_S)
+        return min(CLIENT_ARRIVAL_S + 2 * self.most_s, CLIENT_SILENCE_S)
 
     def begin_grant(self, address: str, now: float) -> float:
         """Return the time that the client has to use a slot at a member."""
         if now >= self._connects_until.get(address, -math.inf) + RECONNECT_S:
-            self._connects_until[address] = now + min(self.usual_grant_s + CONNECT_S + self.least_s, MAX_GRANT_S)
+            self._connects_until[address] = now + min(self.usual_grant_s + CONNECT_S + self.least_s, CLIENT_SILENCE_S)
         return max(self.usual_grant_s, self._connects_until[address] - now)
 
     def begin_timing(self, now: float) -> bool:

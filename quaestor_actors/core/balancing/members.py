@@ -235,7 +235,9 @@ class Member:
         return kind in self.streaks and self.streaks[kind].answers > 0
 
     def mark_tried(self, now: float) -> None:
-        self.tried_since, self.tried_until = self.tried_since if now < self.tried_until else now, now + KEEP_S
+        if now >= self.tried_until:
+            self.tried_since = now
+        self.tried_until = now + KEEP_S
 
     def is_loading(self, now: float) -> bool:
         return any(now < at + LOADING_S for at in self.turned_away.values())

@@ -2,6 +2,8 @@
 
 CLIENT_ARRIVAL_S = 0.1
 """Within this time, a client usually reaches the member that it was sent to."""
+CLIENT_SILENCE_S = 3.0
+"""After so long without a message, a client counts as hung, and loses its slots."""
 AVOID_S = 1.0
 """How long calls stay away from a member where no server answered. Meanwhile, the balancers notice the failure, too."""
 MIN_LONG_POLL_S = 1.0

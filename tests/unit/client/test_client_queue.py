@@ -19,8 +19,8 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import BACKGROUND, QueueError, aio, queue_link, ticket
 from quaestor_actors.client.waiting import Wait, block
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, GATHERING_S
-from quaestor_actors.core.balancing.timing import TICK_S
+from quaestor_actors.core.balancing.pool import GATHERING_S
+from quaestor_actors.core.balancing.timing import CLIENT_SILENCE_S, TICK_S
 from quaestor_actors.rpc.load_reporting_pb2_grpc import add_LoadReportingGrpcServicer_to_server
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest, SlotRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub

@@ -17,8 +17,8 @@ from testbed.cluster import ROOT
 from testbed.waiting import PATIENCE_S, wait_until
 
 from quaestor_actors.core.balancing.call_result import CallResult
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S
 from quaestor_actors.core.balancing.tally import Row
+from quaestor_actors.core.balancing.timing import CLIENT_SILENCE_S
 from quaestor_actors.core.spec import ServiceSpec
 
 pytestmark = [pytest.mark.long, pytest.mark.timeout(300)]

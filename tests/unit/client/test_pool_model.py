@@ -18,7 +18,7 @@ from support.spans import Spans
 from quaestor_actors.client.routing import CONNECT_PATIENCE_S
 from quaestor_actors.core.balancing.calls import MAX_YIELD_S
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT, MIN_STREAK
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S
+from quaestor_actors.core.balancing.timing import CLIENT_SILENCE_S
 from quaestor_actors.core.spec import ServiceSpec
 
 HAND_OVER_S = 10 * WAY_S

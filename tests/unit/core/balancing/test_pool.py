@@ -17,10 +17,10 @@ from quaestor_actors.core.balancing.calls import Caller, Client
 from quaestor_actors.core.balancing.effects import AskForPing, Disconnect, EndPassingOn, Grant, PollLoad, Refuse
 from quaestor_actors.core.balancing.load import LoadReport
 from quaestor_actors.core.balancing.members import Offer
-from quaestor_actors.core.balancing.pool import CLIENT_SILENCE_S, IDLE_SILENCE_S, Pool
+from quaestor_actors.core.balancing.pool import IDLE_SILENCE_S, Pool
 from quaestor_actors.core.balancing.pool_views import describe, list_calls, list_holders, measure_member
 from quaestor_actors.core.balancing.slot import SlotState
-from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S, TICK_S
+from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S, CLIENT_SILENCE_S, TICK_S
 
 COUNTING = {"failed_requests": 0}
 
