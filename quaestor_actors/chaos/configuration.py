@@ -23,7 +23,7 @@ from quaestor_actors.config.store import is_etcd_client_installed
 from quaestor_actors.config.yaml.document import read_document
 from quaestor_actors.config.yaml.lists import expand_port_ranges, to_env_file_list_node
 from quaestor_actors.config.yaml.loader import UNQUOTED_SCALAR_TAG, LimitedYamlLoader
-from quaestor_actors.config.yaml.nodes import find_value
+from quaestor_actors.config.yaml.nodes import find_value, get_text
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.values import is_null
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec, ClusterSpec
@@ -191,9 +191,12 @@ class _Editor:
         self._anchor_paths(config)
         if self._balancer_port is not None:
             _set_value(config, "port", str(self._remap_port(self._balancer_port)))
-        for section in (find_value(config, "xds"), find_value(config, "dns"), *find_gateways(config)):
-            if isinstance(section, yaml.MappingNode):
-                _set_value(section, "port", str(next(self._unused_ports)))
+        sections = find_value(config, "xds"), find_value(config, "dns"), *find_gateways(config)
+        ports = {each: get_text(find_value(each, "port")) for each in sections if isinstance(each, yaml.MappingNode)}
+        # Services that share a port go on sharing one.
+        new_ports = {port: next(self._unused_ports) for port in ports.values()}
+        for section, port in ports.items():
+            _set_value(section, "port", str(new_ports[port]))
 
     def _edit_agent(self, agent: yaml.MappingNode, agent_type: str) -> None:
         spec = self._agents.get(agent_type, AgentSpec(agent_type=agent_type))

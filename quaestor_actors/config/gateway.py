@@ -1,4 +1,4 @@
-"""Turns the `gateway` of a service into an agent, whose one member runs `quaestor_actors.gateway`.
+"""Turns the `gateway` of the services on one port into an agent, whose one member runs `quaestor_actors.gateway`.
 
 As a member, it is supervised and replaced like any other, and keeps running while quaestor restarts.
 """
@@ -9,11 +9,13 @@ import json
 import shlex
 import sys
 from dataclasses import fields, replace
+from itertools import combinations
 from typing import TYPE_CHECKING, Final
 
 import yaml
 
 from quaestor_actors.config.checks.certificate import check_client_tls, try_handshake
+from quaestor_actors.config.checks.ports import may_share_interface
 from quaestor_actors.config.checks.registered_host import belongs_in_registry, is_wildcard
 from quaestor_actors.config.keys.agents import AgentSection
 from quaestor_actors.config.keys.filling import build_spec
@@ -21,10 +23,12 @@ from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.keys.value_rules import find_name_error
 from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
-from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.core.gateway import COMMAND, GatewaySpec, name_shared_gateway
+from quaestor_actors.core.gateway_routes import REST, list_routes
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.probe import AUTO_PATH, HEALTH_PATHS, ProbeKind
+from quaestor_actors.core.spec import StopSignalTarget
 from quaestor_actors.util import records
 
 if TYPE_CHECKING:
@@ -57,12 +61,9 @@ def build_gateways(
     """Each runs on the hosts that have a balancer. `own_address` is that of this host, if the cluster has several."""
     beside = next(each for each in agents if each.is_builtin_balancer)
     host = (own_address or "localhost") if is_wildcard(balancer.host_name) else balancer.host_name
+    ports: dict[int, dict[GatewaySpec, ConfigSection[GatewayKeys]]] = {}
     for name, section in gateways.items():
         scope, service = name.split("/", 1) if "/" in name else ("", name)
-        agent_type = f"{name.lstrip('/').replace('/', '-')}-gateway"
-        if problem := _explain_name(agent_type, agents):
-            report.add_error(section.place, f"would be the agent {agent_type}, but {problem}")
-            continue
         if "{" in section.keys.host:
             report.add_error(section.locate_key("host"), "takes no placeholder; write 0.0.0.0 for all addresses")
             continue
@@ -73,6 +74,8 @@ def build_gateways(
             report.warn(section.place, f"no agent offers this service; give one serviceNames: [{service}]")
         if workers and all(each.keys.probe is ProbeKind.GRPC for each in workers):
             report.warn(section.place, f"forwards only HTTP/1.1, but {workers[0].agent_type} has probe grpc")
+        if section.keys.strip_prefix and section.keys.path_prefix is None:
+            report.warn(section.locate_key("stripPrefix"), "has no effect without pathPrefix")
         # The agent's own check reports the errors of these files.
         ignored = ConfigReport(file="", assumed_links=report.assumed_links)
         with_tls = (each for each in workers if each.keys.use_tls)
@@ -92,13 +95,23 @@ def build_gateways(
             max_call_s=max_call_s if limits and all(limits) else None,
             probe_paths=tuple(sorted({at for each in paths for at in (HEALTH_PATHS if each == AUTO_PATH else [each])})),
             loading_s=startup_s if section.keys.retry_when_not_ready else 0.0,
+            path_prefix=section.keys.path_prefix and section.keys.path_prefix.removesuffix("/"),
             service=service,
             scope=scope,
             balancer=join_address(host, balancer.port),
             balancer_tls=balancer.own_client_tls,
             member_tls=next(files, None),
         )
-        yield replace(beside, section=_build_section(spec, section), agent_type=agent_type, place=section.place)
+        ports.setdefault(spec.port, {})[spec] = section
+    for sections in (each for port in ports.values() for each in _group_by_gateway(port, report)):
+        first, section = next(iter(sections.items()))
+        is_routed = any(each.has_route for each in sections)
+        agent_type = name_shared_gateway(first.port) if is_routed else f"{first.name.replace('/', '-')}-gateway"
+        if problem := _explain_name(agent_type, agents):
+            report.add_error(section.place, f"would be the agent {agent_type}, but {problem}")
+        else:
+            built = _build_section(list(sections), section)
+            yield replace(beside, section=built, agent_type=agent_type, place=section.place)
 
 
 def mark_http_services(
@@ -124,6 +137,34 @@ def refuse_gateways(config: KeyEntry, report: ConfigReport) -> None:
         report.add_error(config.key_place, "a gateway needs the balancer; add `LoadBalancer: {}` to the agents")
 
 
+def _group_by_gateway(
+    sections: Mapping[GatewaySpec, ConfigSection[GatewayKeys]], report: ConfigReport
+) -> list[Mapping[GatewaySpec, ConfigSection[GatewayKeys]]]:
+    """The services of a port have one gateway, unless they have no routes and listen on different addresses."""
+    hosts = combinations((each.host for each in sections), 2)
+    if not any(each.has_route for each in sections) and not any(may_share_interface(*two) for two in hosts):
+        return [{spec: section} for spec, section in sections.items()]
+    first, owners = next(iter(sections)), dict[tuple[str, str], GatewaySpec]()
+    for spec, section in sections.items():
+        if spec.host != first.host:
+            text = f"{spec.name} listens on {spec.host}, but {first.name} on {first.host}, and both on port {spec.port}"
+            report.add_error(section.locate_key("host"), f"{text}; give them the same host, or different ports")
+        for key, value in list_routes(spec.models, spec.path_prefix):
+            if (owner := owners.setdefault((key, value), spec)) is spec:
+                continue
+            if value == REST:
+                text = (
+                    f"{owner.name} takes the rest of port {spec.port} already; give one of them models or a pathPrefix"
+                )
+                report.add_error(
+                    section.locate_key(key if key in section.entries else "port"), f"{text}, or another port"
+                )
+            else:
+                text = f"{value} leads to {owner.name} already, on the same port; keep it for only one service"
+                report.add_error(section.locate_key(key), text)
+    return [sections]
+
+
 def _list_workers(service: str, agents: Sequence[AgentSection]) -> list[AgentSection]:
     return [each for each in agents if belongs_in_registry(each) and service in each.keys.service_names]
 
@@ -143,18 +184,20 @@ def _build_argument(spec: GatewaySpec) -> str:
     return json.dumps(settings, separators=(",", ":"))
 
 
-def _build_section(spec: GatewaySpec, gateway: ConfigSection[GatewayKeys]) -> ConfigSection[AgentKeys]:
+def _build_section(specs: Sequence[GatewaySpec], gateway: ConfigSection[GatewayKeys]) -> ConfigSection[AgentKeys]:
     keys = AgentKeys(
         executable_path=sys.executable,
-        command_line_arguments=shlex.join(["-P", "-m", "quaestor_actors.gateway", _build_argument(spec)]),
-        host_name=spec.host,
-        ports=(spec.port,),
+        command_line_arguments=f"{COMMAND} {shlex.join(map(_build_argument, specs))}",
+        host_name=specs[0].host,
+        ports=(specs[0].port,),
         # A check from outside would adopt any other server on the port.
         probe=ProbeKind.NOTIFY,
         watchdog_seconds=WATCHDOG_S,
         startup_wait_seconds=WATCHDOG_S,
         # Beside its successor, it still serves the requests that wait.
-        max_shutdown_time_seconds=spec.max_wait_s + (spec.max_call_s or 0) + LAST_ANSWER_S,
+        max_shutdown_time_seconds=max(each.max_wait_s + (each.max_call_s or 0) for each in specs) + LAST_ANSWER_S,
+        # Its other processes search the bodies of those requests.
+        stop_signal_target=StopSignalTarget.MAIN if any(each.models for each in specs) else StopSignalTarget.GROUP,
     )
     port = gateway.entries["port"]
     node = port.value_node

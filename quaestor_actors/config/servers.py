@@ -28,7 +28,7 @@ from quaestor_actors.util.secret_file import PRIVATE_FILE_RULES
 if TYPE_CHECKING:
     from collections.abc import Sequence
 
-    from quaestor_actors.config.yaml.report import ConfigReport
+    from quaestor_actors.config.yaml.report import ConfigReport, PlaceInFile
 
 KeysT = TypeVar("KeysT", bound=SectionKeys)
 
@@ -49,17 +49,19 @@ def read_server(
     if (inner := section.read_inner(key, kind, report)) is None:
         return None
     inner.require("port", f"write {{port: {port}}}, or another free port", report)
-    if inner.invalid_keys:
-        return None
+    is_usable = not inner.invalid_keys and check_packages(key, packages, section.entries[key].key_place, report)
+    return inner if is_usable else None
+
+
+def check_packages(extra: str, packages: Sequence[str], place: PlaceInFile, report: ConfigReport) -> bool:
+    """Return whether all are installed. A start that tolerates a lack continues without the key at `place`."""
     for package in packages:
         try:
             distribution(package)
         except PackageNotFoundError:
-            # A start that tolerates this continues without the key.
-            text = f"the package {package} is missing; {advise_missing_extra(key, package)}"
-            report.add_lack(section.entries[key].key_place, text)
-            return None
-    return inner
+            report.add_lack(place, f"the package {package} is missing; {advise_missing_extra(extra, package)}")
+            return False
+    return True
 
 
 def read_metrics(

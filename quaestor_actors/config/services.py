@@ -10,7 +10,7 @@ from quaestor_actors.config.agent_hosts import resolve_hosts
 from quaestor_actors.config.keys.filling import build_spec
 from quaestor_actors.config.keys.messages import suggest_name
 from quaestor_actors.config.keys.sections import ConfigSection
-from quaestor_actors.config.servers import read_server
+from quaestor_actors.config.servers import check_packages, read_server
 from quaestor_actors.core.keys.balancer import BalancingKeys, GatewayKeys, LoadBalancerKeys
 from quaestor_actors.core.spec import ServiceSpec
 
@@ -27,6 +27,7 @@ _TYPO_SIMILARITY: Final = 0.8
 
 _QUEUE_KEYS: Final = frozenset({"order", "maxWaitingCalls", "badInputSeconds", "queueHosts"})
 _GATEWAY_PACKAGES: Final = ("aiohttp", "httptools", "uvloop")
+_MODEL_PACKAGES: Final = ("msgspec", "python-multipart")
 
 
 def read_services(
@@ -56,7 +57,8 @@ def read_services(
         if "xdsRetries" in section.entries and balancer.lacks("xds"):
             report.warn(section.entries["xdsRetries"].key_place, "has no effect without xds in loadBalancerConfig")
         gateway = read_server(section, "gateway", GatewayKeys, report, port=8000, packages=_GATEWAY_PACKAGES)
-        if gateway and gateway.keys.port is not None:
+        packages = _MODEL_PACKAGES if gateway and gateway.keys.models else ()
+        if gateway and gateway.keys.port and check_packages("gateway", packages, gateway.locate_key("models"), report):
             gateways[name] = gateway
         if gateway and not keys.queue and "queue" not in section.invalid_keys:
             report.add_error(section.entries["gateway"].key_place, "needs the service's queue; add queue: true")

@@ -1,17 +1,21 @@
 """What a gateway's process and the cluster tell each other.
 
-The loader writes the settings into its only argument. It answers with one line of status, which `status` shows, and
-which a drain and `doctor` read.
+The loader writes the settings of each service into one argument. The process answers with one line of status, which
+`status` shows, and which a drain and `doctor` read.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+import shlex
+from collections.abc import Iterable, Sequence
 from enum import StrEnum
 
 from quaestor_actors.core.location import ClientTls, join_address
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
+COMMAND = "-P -m quaestor_actors.gateway"
+"""The arguments of Python that precede the settings."""
 _FORWARDS, _DRAINED = "forwards http://", "drained"
 SIGN_MINUTES = 10
 """For so long, the status tells of a `Sign`."""
@@ -19,7 +23,7 @@ SIGN_MINUTES = 10
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GatewaySpec:
-    """A launcher of an earlier version may start the process, so a new field has a default."""
+    """The settings for one service. A launcher of an earlier version may write them, so a new field has a default."""
 
     port: int
     host: str = "127.0.0.1"
@@ -41,6 +45,34 @@ class GatewaySpec:
     cancels_on_disconnect: bool = False
     loading_s: float = 0.0
     """For so long, the status 503 of a new member may mean that it still loads. 0 without `retryWhenNotReady`."""
+    models: tuple[str, ...] = ()
+    path_prefix: str | None = None
+    """It has no slash at its end."""
+    strips_prefix: bool = False
+
+    @property
+    def name(self) -> str:
+        return f"{self.scope}/{self.service}" if self.scope else self.service
+
+    @property
+    def has_route(self) -> bool:
+        return bool(self.models) or self.path_prefix is not None
+
+
+def read_gateway(arguments: str) -> list[GatewaySpec]:
+    """Return the services of an agent with these arguments. An agent that is no gateway has none."""
+    settings = shlex.split(arguments.removeprefix(COMMAND)) if arguments.startswith(f"{COMMAND} ") else ()
+    return [records.loads(GatewaySpec, each) for each in settings]
+
+
+def name_shared_gateway(port: int) -> str:
+    """Return the agent of a port with routes. Its name stays while services come and go."""
+    return f"gateway-{port}"
+
+
+def may_hand_over(one: str, other: str, port: int) -> bool:
+    """Return whether two agents are named as the gateways of a port before and after it has got routes."""
+    return name_shared_gateway(port) in {one, other} and (one.endswith("-gateway") or other.endswith("-gateway"))
 
 
 def is_free_path(path: str, patterns: Iterable[str]) -> bool:
@@ -70,8 +102,9 @@ class Sign(StrEnum):
         )
 
 
-def describe_gateway(spec: GatewaySpec, *remarks: str) -> str:
-    return "; ".join(filter(None, (f"{_FORWARDS}{join_address(spec.host, spec.port)}", *remarks)))
+def describe_gateway(specs: Sequence[GatewaySpec], *remarks: str) -> str:
+    whom = f" to {len(specs)} services" if len(specs) > 1 else ""
+    return "; ".join(filter(None, (f"{_FORWARDS}{join_address(specs[0].host, specs[0].port)}{whom}", *remarks)))
 
 
 def describe_drain(requests: int | None) -> str:

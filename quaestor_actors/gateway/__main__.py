@@ -19,6 +19,6 @@ if __name__ == "__main__":
     _, most_files = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
     try:
-        uvloop.run(serve(records.loads(GatewaySpec, sys.argv[1])))
+        uvloop.run(serve([records.loads(GatewaySpec, each) for each in sys.argv[1:]]))
     except OperationError as error:
         sys.exit(f"error: {error}")

@@ -48,10 +48,10 @@ class Connections(web.Server):
     def make_protocol(self) -> asyncio.BaseProtocol:
         return _Reader(self(), self._turn)
 
-    def has_room(self) -> bool:
-        """Return whether the requests may have one more descriptor."""
+    def has_room(self, spare: int = 0) -> bool:
+        """Return whether the requests may have one more descriptor, and so many are left."""
         self._close_surplus()
-        return len(self._busy) + self._count_files() < BUSY_SHARE * self._max_descriptors
+        return len(self._busy) + self._count_files() + spare < BUSY_SHARE * self._max_descriptors
 
     def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
         super().connection_made(handler, transport)

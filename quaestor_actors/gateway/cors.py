@@ -7,10 +7,13 @@ decides. So a page can do no more than the members let it.
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from time import monotonic
 
 from aiohttp import hdrs, web
 from multidict import CIMultiDict
+
+from quaestor_actors.gateway.headers import NAME
 
 MAX_PROMISES = 1_000
 PROMISE_S = 600.0
@@ -66,8 +69,8 @@ class Promises:
         self._asked: dict[tuple[str, str, str], tuple[set[str], float]] = {}
         """By origin, method and path: the names of the headers that preflights have asked for, and until when."""
 
-    def make(self, preflight: web.BaseRequest) -> dict[str, str] | None:
-        """Return the headers that allow a preflight, or None if too many promises are still open."""
+    def make(self, preflight: web.BaseRequest) -> web.Response | None:
+        """Return the answer that allows a preflight, or None if too many promises are still open."""
         given, now = preflight.headers, monotonic()
         method, names = given[hdrs.ACCESS_CONTROL_REQUEST_METHOD], given.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, "")
         key = given[hdrs.ORIGIN], method.upper(), preflight.rel_url.raw_path
@@ -76,11 +79,13 @@ class Promises:
         if len(asked) > MAX_PROMISES or (key not in self._asked and len(self._asked) >= MAX_PROMISES):
             return None
         self._asked[key] = asked, now + PROMISE_S
-        return let_read(preflight) | {
+        fields = let_read(preflight) | {
+            hdrs.SERVER: NAME,
             hdrs.ACCESS_CONTROL_ALLOW_METHODS: method,
             hdrs.ACCESS_CONTROL_ALLOW_HEADERS: names,
             hdrs.ACCESS_CONTROL_MAX_AGE: "0",
         }
+        return web.Response(status=HTTPStatus.NO_CONTENT, headers=fields)
 
     def find(self, request: web.BaseRequest) -> str | None:
         """Return the headers to ask a member for, if a request may have come by a promise."""

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import asdict
 from http import HTTPStatus
 from time import monotonic
@@ -20,10 +20,11 @@ from aiohttp import hdrs, web
 from quaestor_actors.adapters.connections.tls import load_client_context
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.core.gateway import GatewaySpec, Sign
+from quaestor_actors.core.gateway_routes import strip_prefix
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway import cors, headers, upload
 from quaestor_actors.gateway.member_connection import BUFFER_BYTES, MemberConnection, reset
-from quaestor_actors.gateway.refusals import Refusal
+from quaestor_actors.gateway.refusals import Refusal, refuse_at_stop
 from quaestor_actors.gateway.signs import Signs
 from quaestor_actors.gateway.spool import Room, Spool
 from quaestor_actors.util.printable import make_printable
@@ -42,7 +43,7 @@ class UnreachedError(Exception):
 
 
 class Shared(NamedTuple):
-    """What all exchanges of a gateway use."""
+    """What all exchanges of a service use, or all that have no service yet."""
 
     spec: GatewaySpec
     room: Room
@@ -50,25 +51,34 @@ class Shared(NamedTuple):
     signs: Signs
     is_ending: Callable[[], bool]
     """Whether connections should end with their answers."""
+    title: str = ""
+    """What the log adds to the name of a request, to tell the services of a port apart."""
 
 
 class Exchange:
-    def __init__(self, request: web.BaseRequest, caller: str, shared: Shared) -> None:
+    def __init__(self, request: web.BaseRequest, shared: Shared) -> None:
         self.request, self.shared, self.began_at = request, shared, monotonic()
         # A target in absolute form names a host, which must not count.
         self.target = request.raw_path if request.raw_path[:1] in "/*" else request.rel_url.raw_path_qs or "/"
-        self.path = self.target.partition("?")[0].partition("#")[0]
-        self.name, self.caller = make_printable(f"{request.method} {self.path}"), make_printable(caller)
+        self.caller, self._stripped_prefix = "", ""
         self.id = make_printable(headers.name_request(request))
         self.has_caller = True
         self.on_trouble: Callable[[], object] = lambda: None
         """Hears that the caller has left, or that its body will never be complete."""
         self.measure: Callable[[], tuple[float, float]] = lambda: (0.0, monotonic() - self.began_at)
         """Returns the seconds of the request's wait, and those of its work."""
-        self.upload = upload.Upload(request, shared.spec.max_body_bytes, shared.room, lambda: self.on_trouble())  # noqa: PLW0108 - it changes
+        self.upload = upload.Upload(request, shared.room, lambda: self.on_trouble())  # noqa: PLW0108 - it changes
         self.response: web.StreamResponse | None = None
         self._answer: Spool | None = None
         self._delivery: asyncio.Task[None] | None = None
+
+    @property
+    def path(self) -> str:
+        return self.target.partition("?")[0].partition("#")[0]
+
+    @property
+    def name(self) -> str:
+        return make_printable(f"{self.request.method} {self.path}")
 
     @property
     def waited_s(self) -> float:
@@ -79,6 +89,29 @@ class Exchange:
     def is_behind(self) -> bool:
         """Whether the member waits for the caller to read."""
         return self._answer is not None and self._answer.is_full
+
+    def assign(self, shared: Shared, caller_key: bytes, *, has_prefix: bool) -> None:
+        """Give the request to a service. `has_prefix` tells whether its path has that service's prefix."""
+        self.shared, spec = shared, shared.spec
+        self.caller = make_printable(headers.name_caller(self.request, spec.caller_header, caller_key))
+        if has_prefix and spec.strips_prefix and spec.path_prefix:
+            self.target, self._stripped_prefix = strip_prefix(self.target, spec.path_prefix), spec.path_prefix
+
+    @contextmanager
+    def refusing(self) -> Iterator[None]:
+        """End the block at any trouble, and answer with that, or with a `Refusal` that leaves the block."""
+        if (task := asyncio.current_task()) is not None:
+            self.on_trouble = task.cancel
+        try:
+            yield
+        except Refusal as refusal:
+            self.refuse(refusal)
+        except asyncio.CancelledError:
+            if not self.has_caller:
+                raise
+            self.refuse(self.upload.fault or refuse_at_stop())
+        finally:
+            self.on_trouble = lambda: None
 
     async def receive(self) -> None:
         """Return when the request may go to a member, or raise a `Refusal`."""
@@ -91,7 +124,7 @@ class Exchange:
             raise Refusal(status, "not_supported", "this gateway knows no transfer coding but chunked")
         if headers.count_forwards_left(request) == 0:
             raise Refusal(status, "not_supported", "Max-Forwards ends the request at this gateway")
-        await self.upload.receive()
+        await self.upload.receive(self.shared.spec.max_body_bytes, self.shared.room)
 
     async def send_to(self, location: ServiceLocation, *, may_repeat: bool) -> MemberConnection:
         """Raise an `UnreachedError`, or a `Refusal` if the member does not allow the request's web page."""
@@ -101,7 +134,7 @@ class Exchange:
         if not self.has_caller:
             member.close()
             raise UnreachedError("the caller has left")
-        fields = headers.build_request_headers(self.request, location.address, self.id)
+        fields = headers.build_request_headers(self.request, location.address, self.id, self._stripped_prefix)
         member.send(self.target, fields, self.upload.open(may_repeat=may_repeat))
         return member
 
@@ -210,4 +243,5 @@ class Exchange:
             self._answer.clear()
 
     def _log(self, result: str, cause: str) -> None:
-        log.warning("%s for %s from %s (id %s): %s", result, self.name, self.caller, self.id, cause)
+        name, caller = self.name + self.shared.title, self.caller or headers.name_caller(self.request, None, b"")
+        log.warning("%s for %s from %s (id %s): %s", result, name, make_printable(caller), self.id, cause)

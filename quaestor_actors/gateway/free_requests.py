@@ -48,18 +48,9 @@ class FreeRequests:
         return self._is_check(exchange) or is_free_path(exchange.path, self._spec.free_paths)
 
     async def answer(self, exchange: Exchange) -> None:
-        if (task := asyncio.current_task()) is not None:
-            exchange.on_trouble = task.cancel
-        try:
+        with exchange.refusing():
             await exchange.receive()
             await self._find_answer(exchange)
-        except Refusal as refusal:
-            exchange.refuse(refusal)
-        except asyncio.CancelledError:
-            if not exchange.has_caller or exchange.upload.fault is None:
-                raise
-            exchange.refuse(exchange.upload.fault)
-        exchange.on_trouble = lambda: None
 
     def _is_check(self, exchange: Exchange) -> bool:
         request = exchange.request
@@ -144,7 +135,7 @@ class FreeRequests:
     def _stand_in(self, exchange: Exchange, state: str) -> None:
         request = exchange.request
         if cors.is_preflight(request) and (allowing := exchange.shared.promises.make(request)) is not None:
-            response = web.Response(status=HTTPStatus.NO_CONTENT, headers={hdrs.SERVER: headers.NAME, **allowing})
+            response = allowing
         elif request.method not in _READING_METHODS:
             text = f"the pool is {state}, and this request wakes no member"
             raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_member", text)

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from http import HTTPStatus
 from pathlib import Path
 from time import monotonic
@@ -29,9 +29,9 @@ log = logging.getLogger(__name__)
 
 
 class FrontDoor:
-    def __init__(self, watch: ServiceWatch, balancer: str, runtime_directory: Path | None) -> None:
+    def __init__(self, watches: Sequence[ServiceWatch], balancer: str, runtime_directory: Path | None) -> None:
         """`balancer` is the address of this host's."""
-        self._watch, self._balancer, self._directory = watch, balancer, runtime_directory
+        self._watches, self._balancer, self._directory = watches, balancer, runtime_directory
         self._is_isolated = False
         """The cluster has other hosts, and none can be reached."""
         self._asked_at = self._fine_at = -math.inf
@@ -44,7 +44,8 @@ class FrontDoor:
 
     async def refresh(self) -> None:
         has_proxy = monotonic() < self._asked_at + PROXY_MEMORY_S
-        others = [each for each in self._watch.picker.queue_balancers if has_proxy and each != self._balancer]
+        others = {each for watch in self._watches if has_proxy for each in watch.picker.queue_balancers}
+        others.discard(self._balancer)
         self._is_isolated = bool(others) and not any(await asyncio.gather(*map(_reaches_host, others)))
         now = monotonic()
         self._fine_at = self._fine_at if self._find_lack() else now
@@ -72,7 +73,10 @@ class FrontDoor:
         return None if monotonic() < self._closed_at else sum(each < self._closed_at for each in began_at)
 
     def _find_lack(self) -> str:
-        watch = self._watch
+        """One service must not take the others out of the proxy, so only a lack of all counts."""
+        return min(map(self._find_lack_of, self._watches))
+
+    def _find_lack_of(self, watch: ServiceWatch) -> str:
         if watch.state is not WatchState.CURRENT or not watch.picker.has_queue:
             return "no_queue"
         own_host, _ = split_address(self._balancer)

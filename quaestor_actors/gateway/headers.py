@@ -16,6 +16,7 @@ from quaestor_actors.core.location import is_loopback
 NAME = "quaestor"
 REQUEST_ID = "X-Request-ID"
 
+_PREFIX = "X-Forwarded-Prefix"
 _OF_ONE_HOP = (
     *(hdrs.CONNECTION, hdrs.KEEP_ALIVE, hdrs.TE, hdrs.TRAILER, hdrs.TRANSFER_ENCODING, hdrs.UPGRADE),
     *(hdrs.PROXY_AUTHENTICATE, hdrs.PROXY_AUTHORIZATION, "Proxy-Connection"),
@@ -32,7 +33,9 @@ _TIMEOUT_UNITS_S = {
 _NUMBER = re.compile(r"[0-9]{1,9}(\.[0-9]*)?")
 
 
-def build_request_headers(request: web.BaseRequest, member_address: str, request_id: str) -> CIMultiDict[str]:
+def build_request_headers(
+    request: web.BaseRequest, member_address: str, request_id: str, stripped_prefix: str
+) -> CIMultiDict[str]:
     headers = _drop_those_of_one_hop(request.headers.copy())
     headers.setdefault(hdrs.HOST, member_address)
     if not headers.get(REQUEST_ID):
@@ -49,6 +52,8 @@ def build_request_headers(request: web.BaseRequest, member_address: str, request
     headers.setdefault(hdrs.X_FORWARDED_PROTO, "http")
     if host := request.headers.get(hdrs.HOST):
         headers.setdefault(hdrs.X_FORWARDED_HOST, host)
+    if stripped_prefix:
+        headers[_PREFIX] = headers.get(_PREFIX, "").rstrip("/") + stripped_prefix
     return headers
 
 

@@ -20,7 +20,7 @@ from quaestor_actors.gateway import headers
 from quaestor_actors.gateway.exchange import Exchange, UnreachedError
 from quaestor_actors.gateway.member_connection import BrokenAnswerError
 from quaestor_actors.gateway.member_try import MemberTry
-from quaestor_actors.gateway.refusals import Refusal, refuse_broken_answer
+from quaestor_actors.gateway.refusals import Refusal, refuse_at_stop, refuse_broken_answer, refuse_without_descriptor
 
 LEAVING_S = 1.0
 """After the timeout that it has stated, a caller has so long to leave by itself. A proxy in front may hide that."""
@@ -28,7 +28,6 @@ MAX_REPEATED_BYTES = 256_000
 """A larger body is not sent again after a broken answer, and neither is one without a length."""
 
 _IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
-_NO_DESCRIPTOR = "the gateway has as many requests as its limit of open files allows"
 
 
 class QueuedCall:
@@ -42,11 +41,10 @@ class QueuedCall:
         exchange.on_trouble, exchange.measure = self._on_trouble, self._measure_wait_and_work
 
     async def run(self, *, has_room: bool) -> None:
-        """`has_room` tells whether the gateway can keep one more connection."""
         exchange, request = self._exchange, self._exchange.request
         try:
             if not has_room:
-                self._refuse(Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", _NO_DESCRIPTOR))
+                self._refuse(refuse_without_descriptor())
                 return
             await exchange.receive()
             patience_s = headers.read_timeout_s(request)
@@ -63,9 +61,7 @@ class QueuedCall:
         except asyncio.CancelledError:
             if not exchange.has_caller:
                 raise
-            self._refuse(
-                exchange.upload.fault or Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "stopping", "the gateway stops")
-            )
+            self._refuse(exchange.upload.fault or refuse_at_stop())
 
     def stop_waiting(self) -> None:
         """End a call that is at no member, and has no answer."""

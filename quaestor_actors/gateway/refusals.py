@@ -41,6 +41,19 @@ def refuse_broken_answer(detail: str) -> Refusal:
     return Refusal(HTTPStatus.BAD_GATEWAY, "broken_answer", "the member has given no complete answer", detail)
 
 
+def refuse_without_room() -> Refusal:
+    return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", "the gateway has no room on its disk for the body")
+
+
+def refuse_without_descriptor() -> Refusal:
+    text = "the gateway has as many requests as its limit of open files allows"
+    return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", text)
+
+
+def refuse_at_stop() -> Refusal:
+    return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "stopping", "the gateway stops")
+
+
 def make_json(request: web.BaseRequest, status: HTTPStatus, document: object) -> web.Response:
     return _make_answer(request, status, f"{json.dumps(document)}\n", "application/json")
 

@@ -8,9 +8,10 @@ import logging
 import os
 import signal
 import time
-from collections.abc import Callable
-from contextlib import closing, suppress
+from collections.abc import Callable, Sequence, Sized
+from contextlib import ExitStack, closing, suppress
 from dataclasses import asdict
+from functools import partial
 from pathlib import Path
 
 import grpc
@@ -27,18 +28,19 @@ from quaestor_actors.client.errors import BalancersUnavailableError
 from quaestor_actors.client.lending import Lender
 from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.core.gateway import GatewaySpec, Sign, describe_drain, describe_gateway
+from quaestor_actors.core.gateway_routes import Routes, widen_limits
 from quaestor_actors.core.location import ClientTls, join_address
 from quaestor_actors.core.member.state import Health
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway.connections import Connections
 from quaestor_actors.gateway.cors import Promises
 from quaestor_actors.gateway.exchange import Exchange, Shared
-from quaestor_actors.gateway.free_requests import FreeRequests
 from quaestor_actors.gateway.front_door import HEALTH_PATH, FrontDoor
-from quaestor_actors.gateway.headers import name_caller
-from quaestor_actors.gateway.queued_call import QueuedCall
+from quaestor_actors.gateway.router import Router
+from quaestor_actors.gateway.service import Service
 from quaestor_actors.gateway.signs import Signs
 from quaestor_actors.gateway.spool import Room
+from quaestor_actors.util.port_sockets import list_port_sockets, parse_ip_address
 from quaestor_actors.util.ports import resolve_addresses
 from quaestor_actors.worker.shared_port import route_to_successor
 
@@ -56,23 +58,34 @@ log = logging.getLogger(__name__)
 
 
 class Gateway:
-    def __init__(self, spec: GatewaySpec, lender: Lender) -> None:
+    def __init__(self, specs: Sequence[GatewaySpec], lenders: Sequence[Lender]) -> None:
         directory = find_runtime_directory(os.environ.get(MEMBER_TAG_VARIABLE, ""))
-        self._spec, self._lender, self.is_ending = spec, lender, asyncio.Event()
-        self._caller_key = b"" if spec.caller_header is None else _derive_caller_key(directory)
-        self._door, self._free = FrontDoor(lender.watch, spec.balancer, directory), FreeRequests(spec, lender.watch)
-        self.connections: Connections = Connections(self._handle, lambda: self._shared.room.files)
+        self._specs, self.is_ending, self._promises = specs, asyncio.Event(), Promises()
+        self._caller_key = _derive_caller_key(directory) if any(each.caller_header for each in specs) else b""
+        self._door = FrontDoor([each.watch for each in lenders], specs[0].balancer, directory)
+        self.connections: Connections = Connections(self._handle, lambda: sum(each.room.files for each in self._parts))
+        self._routes = Routes(specs)
+        self._router = Router(self._routes)
+        self._services = {
+            spec.name: Service(self._share(spec, f" to {spec.name}" if len(specs) > 1 else ""), lender)
+            for spec, lender in zip(specs, lenders, strict=True)
+        }
+        self._unrouted = self._share(widen_limits(specs), "")
+        self._parts = [self._unrouted, *(each.shared for each in self._services.values())]
+        self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
+
+    def _share(self, spec: GatewaySpec, title: str) -> Shared:
         signs = Signs()
         room = Room(spec.max_spool_bytes, self.connections.has_room, lambda: signs.record(Sign.NO_ROOM))
-        self._shared = Shared(spec, room, Promises(), signs, lambda: self.is_ending.is_set() or self._door.is_drained)
-        self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
-        self._calls: set[QueuedCall] = set()
+        return Shared(
+            spec, room, self._promises, signs, lambda: self.is_ending.is_set() or self._door.is_drained, title
+        )
 
     async def _handle(self, request: web.BaseRequest) -> web.StreamResponse:
         """This is cancelled when the caller leaves. A member may work on all the same, so another task follows it."""
         if request.rel_url.raw_path == HEALTH_PATH:
             return self._door.answer(request)
-        exchange = Exchange(request, name_caller(request, self._spec.caller_header, self._caller_key), self._shared)
+        exchange = Exchange(request, self._unrouted)
         self._running[task := asyncio.create_task(self._run(exchange))] = exchange
         task.add_done_callback(self._running.pop)
         try:
@@ -83,25 +96,30 @@ class Gateway:
 
     async def _run(self, exchange: Exchange) -> web.StreamResponse:
         with closing(exchange):
-            if exchange.has_caller and self._free.covers(exchange):
-                await self._free.answer(exchange)
-            elif exchange.has_caller:
-                self._calls.add(call := QueuedCall(exchange, self._lender))
-                try:
-                    await call.run(has_room=self.connections.has_room())
-                finally:
-                    self._calls.remove(call)
+            has_room = partial(self._has_room, self._router.searching, self._unrouted)
+            if exchange.has_caller and (spec := await self._router.route(exchange, has_room)):
+                service = self._services[spec.name]
+                exchange.assign(
+                    service.shared, self._caller_key, has_prefix=self._routes.find_by_path(exchange.path) is spec
+                )
+                await service.answer(exchange, has_room=self._has_room(service.calls, service.shared))
             return await exchange.finish()
 
+    def _has_room(self, requests: Sized, shared: Shared) -> bool:
+        """A service leaves as many descriptors to the others as it has itself. So no full one can take them all."""
+        return self.connections.has_room(len(requests) + shared.room.files if len(self._specs) > 1 else 0)
+
     async def report(self) -> None:
-        """Keep the list of members current, for a time without balancers, and tell the supervisor how things stand."""
-        notifier, watch = SystemdNotifier(os.environ), self._lender.watch
-        told = logged = usual = describe_gateway(self._spec)
+        """Keep the lists of members current, for a time without balancers, and tell the supervisor how things stand."""
+        notifier, watches = SystemdNotifier(os.environ), [each.watch for each in self._services.values()]
+        told = logged = usual = describe_gateway(self._specs)
         notifier.notify_ready(told)
         while not self.is_ending.is_set():
-            watch.keep_active(time.monotonic())
+            for watch in watches:
+                watch.keep_active(time.monotonic())
             await self._door.refresh()
-            status = str(BalancersUnavailableError(watch.failures)) if watch.state is WatchState.FAILING else usual
+            failing = next((each for each in watches if each.state is WatchState.FAILING), None)
+            status = usual if failing is None else str(BalancersUnavailableError(failing.failures))
             if status != logged:
                 log.warning("%s", logged := status)
             status = self._describe() if status == usual else status
@@ -114,41 +132,65 @@ class Gateway:
     def _describe(self) -> str:
         began_at = (each.began_at for each in self._running.values() if each.has_caller)
         drain = describe_drain(self._door.count_awaited(began_at)) if self._door.is_drained else ""
-        return describe_gateway(self._spec, drain, *self._shared.signs.list_recent())
+        signs = {sign for each in self._parts for sign in each.signs.list_recent()}
+        return describe_gateway(self._specs, drain, *(each for each in Sign if each in signs))
 
     async def finish(self) -> None:
         """Without a successor, the cluster may be stopping. Requests would then wait in vain, so they are refused.
 
         A drained host has left the members to the others, so its requests wait for as long as they have a queue.
         """
+        host, port = self._specs[0].host, self._specs[0].port
         while self._running:
-            successor = await check_tcp_connect(self._spec.host, self._spec.port, timeout_s=BALANCER_TIMEOUT_S)
-            has_queue = time.monotonic() < self._lender.watch.slots.link.outage_since + OUTAGE_S
-            if successor.health is Health.UNREACHABLE and not (self._door.is_drained and has_queue):
-                for call in self._calls:
-                    call.stop_waiting()
+            if (await check_tcp_connect(host, port, timeout_s=BALANCER_TIMEOUT_S)).health is Health.UNREACHABLE:
+                self._refuse_waiting()
             if self._running:
                 await asyncio.wait(self._running, timeout=STATUS_INTERVAL_S)
 
+    def _refuse_waiting(self) -> None:
+        for service in self._services.values():
+            has_queue = time.monotonic() < service.watch.slots.link.outage_since + OUTAGE_S
+            for call in () if self._door.is_drained and has_queue else service.calls:
+                call.stop_waiting()
+        for exchange in () if self._door.is_drained else self._router.searching:
+            exchange.on_trouble()
 
-async def serve(spec: GatewaySpec) -> None:
-    """Raise `OperationError` if the address or a certificate cannot be used."""
-    tls = None if spec.balancer_tls is None else _follow_files(spec.balancer_tls)
+
+async def serve(specs: Sequence[GatewaySpec]) -> None:
+    """Serve the services of one port. Raise `OperationError` if the address or a certificate cannot be used."""
+    first = specs[0]
+    tls = None if first.balancer_tls is None else _follow_files(first.balancer_tls)
     logging.getLogger("aiohttp.server").addFilter(_shorten_bad_request)
-    with closing(Watches((spec.balancer,), credentials=tls, timeout_s=BALANCER_TIMEOUT_S, scope=spec.scope)) as watches:
-        gateway = Gateway(spec, Lender(spec.service, watches))
+    with ExitStack() as stack:
+        connect = partial(Watches, (first.balancer,), credentials=tls, timeout_s=BALANCER_TIMEOUT_S)
+        watches = {
+            scope: stack.enter_context(closing(connect(scope=scope))) for scope in {each.scope for each in specs}
+        }
+        gateway = Gateway(specs, [Lender(each.service, watches[each.scope]) for each in specs])
         server = gateway.connections
-        listener = await _listen(server, spec)
+        listener = await _listen(server, first)
+        predecessors = _list_other_listeners(listener)
         asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, gateway.is_ending.set)
         await gateway.report()
 
-        route_to_successor(spec.port)
+        # After a failed change, the gateway that this one was to replace still listens.
+        route_to_successor(first.port, is_elder=bool(predecessors & _list_other_listeners(listener)))
         await asyncio.sleep(HAND_OVER_S)
         listener.close()
         if server.connections:
             await asyncio.sleep(LAST_REQUESTS_S)
         await gateway.finish()
         await server.shutdown(LAST_REQUESTS_S)
+
+
+def _list_other_listeners(listener: asyncio.Server) -> set[int]:
+    """Return the inodes of the sockets that share the address of a listener, as far as /proc shows them."""
+    own = listener.sockets[0]
+    host, port, *_ = own.getsockname()
+    with suppress(OSError):
+        sockets = (each for each in list_port_sockets(port, "tcp") if each.address == parse_ip_address(host))
+        return {each.inode for each in sockets if each.is_server} - {os.fstat(own.fileno()).st_ino}
+    return set()
 
 
 def _derive_caller_key(directory: Path | None) -> bytes:

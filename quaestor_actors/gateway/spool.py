@@ -29,12 +29,12 @@ log = logging.getLogger(__name__)
 
 
 class Room:
-    """What all spools of a gateway share."""
+    """What all spools of a service share."""
 
     def __init__(self, max_disk_bytes: int, has_descriptor: Callable[[], bool], on_lack: Callable[[], None]) -> None:
         # Unlike /tmp, this is on a disk on all usual systems.
         self._directory = os.environ.get("TMPDIR") or "/var/tmp"  # noqa: S108 - for files without names
-        self._max_disk_bytes, self._has_descriptor, self._logged_at = max_disk_bytes, has_descriptor, -math.inf
+        self.max_disk_bytes, self._has_descriptor, self._logged_at = max_disk_bytes, has_descriptor, -math.inf
         self._on_lack = on_lack
         self.memory_bytes = self.disk_bytes = self.files = self.full_spools = 0
 
@@ -46,7 +46,7 @@ class Room:
 
     def check(self, size: int) -> None:
         """Raise an `OSError` unless the disk may take so many more bytes."""
-        if self.disk_bytes + size > self._max_disk_bytes:
+        if self.disk_bytes + size > self.max_disk_bytes:
             raise OSError("maxSpoolMegabytes is reached")
         disk = os.statvfs(self._directory)
         spare = min(SPARE_DISK_BYTES, SPARE_DISK_SHARE * disk.f_blocks * disk.f_frsize)
@@ -54,7 +54,7 @@ class Room:
             raise OSError("the disk is nearly full")
 
     def log_failure(self, error: OSError) -> None:
-        if self._max_disk_bytes and monotonic() >= self._logged_at + LOG_INTERVAL_S:
+        if self.max_disk_bytes and monotonic() >= self._logged_at + LOG_INTERVAL_S:
             self._logged_at = monotonic()
             self._on_lack()
             log.warning(
@@ -91,13 +91,17 @@ class Spool:
         self.reader_waits, self.writer_waits = Waits(), Waits()
         self._room, self._max_file_bytes = room, max_file_bytes
         self._memory, self._file_bytes, self._last_piece, self._position = bytearray(), 0, b"", 0
-        self._file: IO[bytes] | None = None
+        self.file: IO[bytes] | None = None
         self._has_news, self._has_room = asyncio.Event(), asyncio.Event()
         self._is_broken = False
 
     @property
     def is_full(self) -> bool:
         return bool(self._last_piece)
+
+    @property
+    def size(self) -> int:
+        return len(self._memory) + self._file_bytes + len(self._last_piece)
 
     @property
     def whole_in_memory(self) -> bytes | None:
@@ -109,7 +113,7 @@ class Spool:
         room, size = self._room, len(self._memory) + len(piece)
         fits = size <= TINY_BYTES or (size <= SMALL_BYTES and room.memory_bytes + len(piece) <= MEMORY_BYTES)
         # A reader that has had everything takes the piece at once.
-        if self._file is None and (fits or not (self.keeps or self._memory)):
+        if self.file is None and (fits or not (self.keeps or self._memory)):
             self._memory += piece
             room.memory_bytes += len(piece)
         elif piece and not self._store(piece):
@@ -134,9 +138,9 @@ class Spool:
     async def read(self) -> bytes:
         """Return the next piece, which is empty only at the end. Raise an `OSError` if the rest will never come."""
         while not self._is_broken:
-            if piece := self._read_at(self._position):
+            if piece := self.read_at(self._position):
                 self._position += len(piece)
-                if self._file is not None:
+                if self.file is not None:
                     # A fast reader would never let another request run.
                     await asyncio.sleep(0)
                 return piece
@@ -149,17 +153,39 @@ class Spool:
                 await self._has_news.wait()
         raise ConnectionResetError
 
+    def read_at(self, position: int, max_bytes: int = SMALL_BYTES) -> bytes:
+        """Return a piece without waiting for one, and leave the place of `read` as it is."""
+        if (offset := position - len(self._memory)) < 0:
+            return bytes(self._memory[position:])
+        if self.file is not None and offset < self._file_bytes:
+            return os.pread(self.file.fileno(), min(max_bytes, self._file_bytes - offset), offset)
+        return self._last_piece[offset - self._file_bytes :]
+
+    def move_to(self, room: Room) -> bool:
+        """Have the bytes count in another room. Return False if that has no space for them."""
+        if room is self._room:
+            return True
+        self._count(-1)
+        self._room = room
+        self._count(1)
+        if len(self._memory) > TINY_BYTES and room.memory_bytes > MEMORY_BYTES and not self.is_full:
+            return self._store(b"")
+        return not self._file_bytes or room.disk_bytes <= room.max_disk_bytes
+
     def clear(self) -> None:
-        room = self._room
-        self.is_whole &= not (self._memory or self._file_bytes or self._last_piece)
-        room.memory_bytes -= len(self._memory)
-        room.disk_bytes -= self._file_bytes
-        room.full_spools -= self.is_full
-        if self._file is not None:
-            room.files -= 1
-            self._file.close()
-        self._memory, self._file, self._file_bytes, self._last_piece, self._position = bytearray(), None, 0, b"", 0
+        self.is_whole &= not self.size
+        self._count(-1)
+        if self.file is not None:
+            self.file.close()
+        self._memory, self.file, self._file_bytes, self._last_piece, self._position = bytearray(), None, 0, b"", 0
         self._has_room.set()
+
+    def _count(self, sign: int) -> None:
+        room = self._room
+        room.memory_bytes += sign * len(self._memory)
+        room.disk_bytes += sign * self._file_bytes
+        room.full_spools += sign * self.is_full
+        room.files += sign * (self.file is not None)
 
     def _store(self, piece: bytes) -> bool:
         """What is in memory goes into the file too, so that many large bodies take none."""
@@ -167,14 +193,14 @@ class Spool:
         if self._file_bytes + len(piece) > self._max_file_bytes:
             return False
         try:
-            if self._file is None:
-                self._file = self._room.open_file(len(piece))
+            if self.file is None:
+                self.file = self._room.open_file(len(piece))
                 self._room.files += 1
             else:
                 self._room.check(len(piece))
             written = 0
             while written < len(piece):
-                written += os.pwrite(self._file.fileno(), piece[written:], self._file_bytes + written)
+                written += os.pwrite(self.file.fileno(), piece[written:], self._file_bytes + written)
         except OSError as error:
             self._room.log_failure(error)
             return False
@@ -183,10 +209,3 @@ class Spool:
         self._room.memory_bytes -= len(self._memory)
         self._memory = bytearray()
         return True
-
-    def _read_at(self, position: int) -> bytes:
-        if (offset := position - len(self._memory)) < 0:
-            return bytes(self._memory[position:])
-        if self._file is not None and offset < self._file_bytes:
-            return os.pread(self._file.fileno(), min(SMALL_BYTES, self._file_bytes - offset), offset)
-        return self._last_piece[offset - self._file_bytes :]

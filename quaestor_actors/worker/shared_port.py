@@ -35,8 +35,8 @@ _REUSE_PORT_OPTION = "grpc.so_reuseport"
 _SO_ATTACH_REUSEPORT_CBPF, _SO_DETACH_REUSEPORT_BPF = 51, 68
 """Python's module `socket` has no constants for them."""
 _SHARED_LISTENER_OPTIONS = (socket.SO_ACCEPTCONN, socket.SO_REUSEPORT)
-_SUCCESSOR_BPF_PROGRAM = struct.pack("HBBI", 0x06, 0, 0, 1)
-"""`return 1`: connections go to the second socket that listens on the port. Without one, Linux ignores the program."""
+_BPF_RETURN = 0x06
+"""`return 1` sends connections to the second socket that listens on a port. Without one, Linux ignores the program."""
 
 
 def add_option(options: GrpcServerOptions | None) -> GrpcServerOptions:
@@ -102,9 +102,12 @@ def _is_bindable(family: int, host: str, *, port: int, is_shared: bool) -> bool:
     return True
 
 
-def route_to_successor(port: int) -> None:
-    """Send all new connections on a shared port to the successor process, if there is one."""
-    program = ctypes.create_string_buffer(_SUCCESSOR_BPF_PROGRAM)
+def route_to_successor(port: int, *, is_elder: bool = False) -> None:
+    """Send all new connections on a shared port to the successor process, if there is one.
+
+    `is_elder` tells that the successor has listened before this process.
+    """
+    program = ctypes.create_string_buffer(struct.pack("HBBI", _BPF_RETURN, 0, 0, 0 if is_elder else 1))
     _set_listener_option(port, _SO_ATTACH_REUSEPORT_CBPF, struct.pack("HP", 1, ctypes.addressof(program)))
 
 

@@ -180,17 +180,17 @@ def build_question(**changes):
 
 
 class WebPool(ExitStack):
-    """The service `Worker`."""
+    """The service `Worker`, or several services that have so many members each."""
 
-    def __init__(self, members=1, *, balancer=None, **service):
+    def __init__(self, members=1, *, balancer=None, names=("Worker",), **service):
         super().__init__()
-        spec = ServiceSpec(**{"name": "Worker", "has_queue": True, "request_capacity": 1, **service})
-        self.running = self.enter_context(closing(RunningBalancer(services=(spec,), **balancer or {})))
+        specs = [ServiceSpec(**{"name": name, "has_queue": True, "request_capacity": 1, **service}) for name in names]
+        self.running = self.enter_context(closing(RunningBalancer(services=tuple(specs), **balancer or {})))
         self.address = f"127.0.0.1:{self.running.port}"
-        self.members = [self.enter_context(closing(WebMember())) for _ in range(members)]
-        registered = [registration(each.port) for each in self.members]
+        self.members = [self.enter_context(closing(WebMember())) for _ in range(members * len(names))]
+        registered = [registration(each.port, service=names[at // members]) for at, each in enumerate(self.members)]
         self.running.register(*registered)
-        if spec.has_queue:
+        if specs[0].has_queue:
             self.running.expect_offered(*registered)
 
     def find_overruns(self, *, max_call_s):

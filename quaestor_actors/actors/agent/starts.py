@@ -23,6 +23,7 @@ from quaestor_actors.core.agent.launch import (
     launches_all_alike,
 )
 from quaestor_actors.core.agent.state import ToMember
+from quaestor_actors.core.gateway import COMMAND, may_hand_over
 from quaestor_actors.core.member.limits import CgroupLimits
 from quaestor_actors.core.member.socket_files import SocketFile, find_lost_socket, find_named_socket
 from quaestor_actors.core.member.state import (
@@ -103,6 +104,7 @@ class Starts:
             launch.port is None
             or not self._env.ports.is_taken(host, port)
             or self._can_share(effect, spec, launch, port)
+            or self._takes_over_gateway(effect, spec, launch, port)
         ):
             return self._spawn(effect, spec, launch, port)
         if has_dying_children:
@@ -173,9 +175,17 @@ class Starts:
             return True
         return self._env.ports.can_be_shared(launch.host_name, port, uid=None if account is None else account.uid)
 
+    def _takes_over_gateway(self, effect: SpawnProcess, spec: AgentSpec, launch: LaunchSpec, port: int) -> bool:
+        """Return whether this is a gateway, and the same gateway has the port under its other name."""
+        if not spec.arguments.startswith(COMMAND):
+            return False
+        holders = (MemberName.parse(each).agent for each in self._list_members_on(port, other_than=effect.member_id))
+        is_same = any(may_hand_over(each, spec.agent_type, port) for each in holders)
+        return is_same and self._env.ports.can_be_shared(launch.host_name, port)
+
     def _on_taken_port(self, effect: SpawnProcess, host: str, port: int) -> SpawnResult:
         name, incarnation, spec = effect.member_id, effect.incarnation, self._agent.plan.spec
-        if member := self._find_member_on(port, other_than=name):
+        if member := next(self._list_members_on(port, other_than=name), None):
             return PortHeldByMember(incarnation, port, member)
         holder = self._env.ports.holder_of(port, host_name=host)
         if not spec.probe.kind.is_run_by_prober or spec.floating is not None or to_member_id(name) != name:
@@ -191,16 +201,15 @@ class Starts:
         self._processes.watch(name, incarnation, found, foreign=True)
         return ForeignProcessFound(incarnation, found.process, port, holder.text)
 
-    def _find_member_on(self, port: int, *, other_than: str) -> str | None:
-        """It may be of any agent."""
+    def _list_members_on(self, port: int, *, other_than: str) -> Iterator[str]:
+        """They may be of any agent."""
         for each in self._agent.state.all_processes:
             if each.port == port and each.member_id != other_than and each.has_process:
-                return to_member_id(each.member_id)
+                yield to_member_id(each.member_id)
         for tag in self._env.processes.find_tagged(f"{self._agent.state_path.parent}/").values():
             found = re.fullmatch(rf"(.+)\.json (\1/[0-9]+) [0-9]+ {port}", tag)
             if found and found[2] != other_than:
-                return found[2]
-        return None
+                yield found[2]
 
     # Starts that wait
 

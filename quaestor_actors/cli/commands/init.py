@@ -1,4 +1,4 @@
-"""`quaestor init`: write a configuration for a program, with comments."""
+"""`quaestor init`: write a configuration for a program, with comments, or add a pool to one."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ import shlex
 import shutil
 import unicodedata
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from itertools import takewhile
 from pathlib import Path, PurePath
 from typing import Any, get_args
@@ -26,6 +27,7 @@ from quaestor_actors.core.agent.known_programs import (
     detect_single_instance_program,
     strip_wrappers,
 )
+from quaestor_actors.core.location import join_address
 from quaestor_actors.core.placeholders import (
     MEMBER_NUMBER_PLACEHOLDER,
     MEMBER_VALUE_PLACEHOLDER,
@@ -35,6 +37,7 @@ from quaestor_actors.core.placeholders import (
 from quaestor_actors.core.spec import KEY_VALUE_STORE, LOAD_BALANCER, MAX_MEMBERS, WORKER
 from quaestor_actors.errors import OperationError
 from quaestor_actors.operations.views.starter import (
+    BALANCER_PORT,
     GATEWAY_PORT,
     POOL_LIMIT,
     InitialConfig,
@@ -66,6 +69,10 @@ _GENERIC_DIRECTORIES = frozenset({"conf", "config", "etc", "quaestor"})
 """They cannot name a cluster, so their parent's name is used."""
 
 
+_GATEWAY_OPTIONS = frozenset({"--port", "--model", "--prefix", "--strip-prefix"})
+"""Many servers have options with these names, too."""
+
+
 class _CommandWithProgram(click.Command):
     """A click command whose last argument is a program's command line, which has its own options."""
 
@@ -75,7 +82,7 @@ class _CommandWithProgram(click.Command):
         In that position it would be passed to the program, which is probably not what the user means.
         """
         has_separator = "--" in args
-        own = {name for each in self.params for name in each.opts if name.startswith("--")}
+        own = {name for each in self.params for name in each.opts if name.startswith("--")} - _GATEWAY_OPTIONS
         rest = super().parse_args(ctx, args)
         for word in () if has_separator else ctx.params.get("command", ()):
             if (name := word.partition("=")[0]) in own:
@@ -87,7 +94,7 @@ class _CommandWithProgram(click.Command):
 @click.option(
     "--pool",
     type=click.Choice(get_args(PoolProtocol)),
-    help=f"Give each call to the first free member. With http, clients connect to port {GATEWAY_PORT}.",
+    help="Give each call to the first free member. An existing configuration gets a further pool.",
 )
 @click.option(
     "--service",
@@ -99,15 +106,34 @@ class _CommandWithProgram(click.Command):
 @click.option(
     "--count", type=click.IntRange(1, MAX_MEMBERS), default=1, show_default=True, help="Number of members to run."
 )
+@click.option(
+    "--port",
+    type=click.IntRange(1, 65535),
+    metavar="PORT",
+    help=f"With --pool http, the port for clients. Default: that of the file's only gateway, or {GATEWAY_PORT}.",
+)
+@click.option(
+    "--model",
+    "models",
+    multiple=True,
+    metavar="NAME",
+    help="With --pool http, take only the requests that name this model. Can be repeated.",
+)
+@click.option("--prefix", metavar="PATH", help="With --pool http, take only the requests whose path begins so.")
+@click.option("--strip-prefix", is_flag=True, help="Give the members the path without the prefix.")
 @directory_option
 @force_option
 @click.argument("command", nargs=-1, type=click.UNPROCESSED, metavar="-- COMMAND...")
-def init(
+def init(  # noqa: PLR0913 - one for each option
     command: tuple[str, ...],
     *,
     pool: PoolProtocol | None,
     services: tuple[str, ...],
     count: int,
+    port: int | None,
+    models: tuple[str, ...],
+    prefix: str | None,
+    strip_prefix: bool,
     directory: Path,
     force: bool,
 ) -> None:
@@ -116,7 +142,8 @@ def init(
     {Port} in COMMAND stands for the port of each member, and {MemberNumber} for its number. If the program reads its
     port from a variable, write: -- PORT={Port} node server.js. With --service, clients find the program through the
     balancer. With --pool, their calls also wait in a queue, and each member gets one call at a time. A server that
-    keeps sessions or needs WebSockets does not fit a pool.
+    keeps sessions or needs WebSockets does not fit a pool. HTTP pools share a port if --model or --prefix tells them
+    apart.
 
     The health check is `tcp`. It is `http` with --pool http, gRPC's with --service and without --pool, and `none` if
     COMMAND has no {Port}. For well-known programs, the command adds the keys that they need, such as `neverRunTwice` or
@@ -125,10 +152,12 @@ def init(
     Example: quaestor init --pool http --count 3 -- uvicorn app:app --port {Port}
     """
     # Only this command needs the package of the configuration, and only when it runs.
+    from quaestor_actors.cli.added_pool import add_pool
     from quaestor_actors.config import LOAD_BALANCER_FILE
     from quaestor_actors.config.locate import find_files_in_any_spelling
 
-    file = choose_new_config_path(directory, force=force)
+    is_added = pool is not None and not force and choose_new_config_path(directory, force=True).exists()
+    file = choose_new_config_path(directory, force=force or is_added)
     absolute_directory = file.parent
     balancer_files = find_files_in_any_spelling(absolute_directory, LOAD_BALANCER_FILE)
     starter = build_initial_config(
@@ -138,21 +167,35 @@ def init(
         pool=pool,
         directory=absolute_directory,
         environ=os.environ,
-        balancer_file=balancer_files[0].name if balancer_files else "",
+        balancer_file=balancer_files[0].name if balancer_files and not is_added else "",
     )
-    is_new = not absolute_directory.exists()
-    try:
-        absolute_directory.mkdir(parents=True, exist_ok=True)
-        file.write_text(render_initial_config(starter), encoding="utf-8")
-    except OSError as error:
-        raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
-    click.echo(f"wrote {directory / file.name}{', in a new directory' if is_new else ''}")
+    starter = replace(starter, port=port, models=models, prefix=prefix, strips_prefix=strip_prefix)
+    _validate_gateway(starter)
+    if is_added:
+        starter = add_pool(starter, directory, directory / file.name)
+        address = f", at http://{join_address(starter.host, starter.gateway_port)}" if pool == "http" else ""
+        click.echo(f"added {starter.agent} to {directory / file.name}{address}")
+    else:
+        _write(starter, file, directory / file.name)
     for warning in list_starter_warnings(starter):
         click.echo(f"warning: {warning}", err=True)
     if pool == "http":
         click.echo(f"note: {POOL_LIMIT}", err=True)
     where = format_config_option(directory)
-    click.echo(f"next: `quaestor cluster{where}` runs it, and `quaestor status` shows it", err=True)
+    first = (
+        f"`quaestor apply{where}` adds it to a running cluster" if is_added else f"`quaestor cluster{where}` runs it"
+    )
+    click.echo(f"next: {first}, and `quaestor status` shows it", err=True)
+
+
+def _write(starter: InitialConfig, file: Path, shown: Path) -> None:
+    is_new = not file.parent.exists()
+    try:
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(render_initial_config(starter), encoding="utf-8")
+    except OSError as error:
+        raise OperationError(f"cannot write {error.filename}: {error.strerror}") from error
+    click.echo(f"wrote {shown}{', in a new directory' if is_new else ''}")
 
 
 def build_initial_config(
@@ -205,8 +248,6 @@ def build_initial_config(
 def _validate(starter: InitialConfig) -> None:
     """Raise a usage error for any value that the configuration's validation would reject."""
     # Imported late for the same reason as in `init`.
-    from pydantic import TypeAdapter, ValidationError
-
     from quaestor_actors.config.keys.value_rules import FileName, ServiceName, ValidatedCommandArguments
     from quaestor_actors.config.keys.variables import find_variable_placeholder
 
@@ -225,10 +266,7 @@ def _validate(starter: InitialConfig) -> None:
         *((ServiceName, service) for service in starter.services),
     ]
     for rule, text in texts:
-        try:
-            TypeAdapter(rule).validate_python(text)
-        except ValidationError as error:
-            raise click.UsageError(error.errors()[0]["msg"]) from error
+        _check_text(rule, text)
     if not starter.takes_port and any(re.search(r"(?:^|[=:])\{?Port\}?$", argument) for argument in starter.arguments):
         # Some shells remove the braces.
         raise click.UsageError(f"{PORT_PLACEHOLDER} needs both braces; put it in quotes: '{PORT_PLACEHOLDER}'")
@@ -246,6 +284,33 @@ def _validate(starter: InitialConfig) -> None:
             f"--pool sets up the balancer, as {starter.balancer_file} does already; move that file away, "
             "or choose another directory with -c"
         )
+
+
+def _validate_gateway(starter: InitialConfig) -> None:
+    # Imported late for the same reason as in `init`.
+    from quaestor_actors.config.keys.value_rules import add_validators
+    from quaestor_actors.core.keys.value_types import ModelName, PathPrefix
+
+    if starter.pool != "http" and (starter.port or starter.has_route):
+        raise click.UsageError("--port, --model and --prefix need --pool http; write your program's own after COMMAND")
+    if starter.strips_prefix and starter.prefix is None:
+        raise click.UsageError("--strip-prefix needs --prefix")
+    if starter.port == BALANCER_PORT:
+        raise click.UsageError(f"--port: {BALANCER_PORT} is the balancer's port; choose another")
+    for model in starter.models:
+        _check_text(add_validators(ModelName), model, "--model: ")
+    if starter.prefix is not None:
+        _check_text(add_validators(PathPrefix), starter.prefix, "--prefix: ")
+
+
+def _check_text(rule: Any, text: str, place: str = "") -> None:
+    # Imported late for the same reason as in `init`.
+    from pydantic import TypeAdapter, ValidationError
+
+    try:
+        TypeAdapter(rule).validate_python(text)
+    except ValidationError as error:
+        raise click.UsageError(place + error.errors()[0]["msg"]) from error
 
 
 def _resolve_program(word: str, *, directory: Path, here: Path, environ: Mapping[str, str]) -> str:

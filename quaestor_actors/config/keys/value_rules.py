@@ -353,6 +353,19 @@ def _check_free_path(text: str) -> str:
     return text
 
 
+def _check_path_prefix(text: str) -> str:
+    """Return it without a slash at its end."""
+    if re.search(r"[?#*{}]|//|/\.\.?(/|$)", _check_url_path(text)):
+        raise _expected_text("the beginning of a path, such as /ocr, without * or a query", text)
+    return text.removesuffix("/") or "/"
+
+
+def _check_model_name(text: str) -> str:
+    if not re.fullmatch(r"[^{}\s]([^{}]{0,198}[^{}\s])?", text) or not text.isprintable():
+        raise _expected_text("a name of at most 200 characters, without braces", text)
+    return text
+
+
 def _check_url(text: str) -> str:
     # The whole address may be a secret, so no message shows it.
     if not re.fullmatch(r"https?://[!-~]+|\{secret:[\w.-]+\}[!-~]*", text, re.ASCII | re.IGNORECASE):
@@ -512,6 +525,8 @@ _VALIDATORS: Final[Mapping[object, tuple[object, ...]]] = {
     value_types.Umask: (PlainValidator(_parse_umask),),
     value_types.ProbePath: (AfterValidator(_check_probe_path),),
     value_types.FreePath: (AfterValidator(_check_free_path),),
+    value_types.PathPrefix: (AfterValidator(_check_path_prefix),),
+    value_types.ModelName: (AfterValidator(_check_model_name),),
     value_types.UserName: (AfterValidator(_check_user),),
     value_types.VariableName: (AfterValidator(_check_variable),),
     value_types.PageAddress: (AfterValidator(_check_page_url),),

@@ -1,11 +1,11 @@
-"""Changes single values in the text of a YAML file, and keeps its comments, layout and encoding."""
+"""Changes single values, or adds lines, in the text of a YAML file, and keeps its comments, layout and encoding."""
 
 from __future__ import annotations
 
 import codecs
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import Final, TypeAlias
 
 import yaml
@@ -14,7 +14,7 @@ from quaestor_actors.config.yaml.document import parse_document
 from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.config.yaml.text import LINE_BREAK
-from quaestor_actors.config.yaml.values import to_plain_value
+from quaestor_actors.config.yaml.values import is_null, to_plain_value
 from quaestor_actors.errors import OperationError
 
 NewValue: TypeAlias = "str | int | list[str] | Mapping[str, NewValue]"
@@ -69,6 +69,34 @@ class EditableYaml:
             self._append_entry(mapping, path[0], value)
         else:
             self.replace_value(mapping, index, value)
+        self.commit()
+
+    def append_lines(self, path: tuple[str, ...], lines: Sequence[str]) -> None:
+        """Add items or entries to the collection below some keys, and commit. It is created if it is missing.
+
+        `lines` are YAML without indentation. Their comments are lost if the collection is written in brackets.
+        """
+        parent, index, node = None, None, self.root
+        while path and node is not None and (found := find_key_index(node, path[0])) is not None:
+            parent, index, node, path = node, found, node.value[found][1], path[1:]
+        for key in reversed(path):
+            lines = [f"{key}:", *(f"  {each}" for each in lines)]
+        new = parse_document("\n".join(lines).encode(), ConfigReport(file=self.file))
+        if node is None or not isinstance(new, yaml.CollectionNode):
+            raise OperationError(f"{self.file}: expected a mapping; run `quaestor check`")
+        value = yaml.safe_load("\n".join(lines))
+        if parent is not None and index is not None and (is_null(node) or not node.value):
+            self._fill_value(parent, index, lines, value)
+            parent.value[index] = parent.value[index][0], new
+        elif isinstance(node, yaml.CollectionNode) and node.flow_style:
+            at = self._text.index("{" if isinstance(node, yaml.MappingNode) else "[", node.start_mark.index) + 1
+            self._replacements.append((at, at, f"{self._format_inline(value)[1:-1]}, "))
+            node.value[:0] = new.value
+        else:
+            first = node.value[0][0] if isinstance(node, yaml.MappingNode) else node.value[0]
+            before = self._get_line_before(first.start_mark.index)
+            self._insert_lines(node.end_mark.index, lines, len(before) - len(before.lstrip(" ")))
+            node.value += new.value
         self.commit()
 
     def replace_value(self, mapping: yaml.Node, index: int, value: NewValue) -> None:
@@ -136,6 +164,24 @@ class EditableYaml:
                 at, text = self._find_block_end(mapping.end_mark.index), line_start + line_start.join(lines)
         self._replacements.append((at, at, text))
         mapping.value.append((_build_node(key), _build_node(value)))
+
+    def _fill_value(self, mapping: yaml.Node, index: int, lines: Sequence[str], value: NewValue) -> None:
+        """Replace an empty value."""
+        key, old = mapping.value[index]
+        start, end = old.start_mark.index, old.end_mark.index
+        if isinstance(mapping, yaml.MappingNode) and mapping.flow_style:
+            self._replacements.append((start, end, f" {self._format_inline(value)}"))
+        else:
+            following = mapping.value[index + 1][0].start_mark if index + 1 < len(mapping.value) else mapping.end_mark
+            self._insert_lines(following.index, lines, key.start_mark.column + 2)
+            self._replacements.append((len(self._text[:start].rstrip(" ")), end, ""))
+
+    def _insert_lines(self, following: int, lines: Sequence[str], indent: int) -> None:
+        """Put lines before the token at `following`, after the comments that are indented further than they."""
+        at = self._find_block_end(following)
+        if comments := re.compile(rf"(\s*[\r\n] {{{indent + 1},}}#[^\r\n]*)+").match(self._text, at):
+            at = comments.end()
+        self._replacements.append((at, at, "".join(f"{self._newline}{' ' * indent}{each}" for each in lines)))
 
     def _format_lines(self, key: str, value: NewValue, indent: str, *, is_block: bool = False) -> list[str]:
         """Return the lines of an entry. A mapping of scalars takes one line, unless `is_block` is set."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Container, Iterable, Iterator, Mapping
 from posixpath import basename
 
+from quaestor_actors.core.gateway import COMMAND, may_hand_over
 from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.spec import KEY_VALUE_STORE, AgentSpec
 from quaestor_actors.util.data_classes import dataclass
@@ -32,7 +33,8 @@ def find_conflicts(
         for new, old in find_renamed(added, removed)
         for member in old.members
     ]
-    by_port = _find_port_conflicts(map_fixed_ports(before.values()), map_fixed_ports(after.values()))
+    holders = (old for old in before.values() if old.agent_type in after or not _hands_port_over(old, added))
+    by_port = _find_port_conflicts(map_fixed_ports(holders), map_fixed_ports(after.values()))
     by_value = (
         Conflict(member=holder, agent=name, reason=f"{taker} gets its value")
         for name, new in after.items()
@@ -42,6 +44,16 @@ def find_conflicts(
     )
     by_agent = (each for each in _find_taken_values(before, after) if each.member not in stopped)
     return list({each.member: each for each in (*by_agent, *by_value, *by_data, *by_port)}.values())
+
+
+def _hands_port_over(old: AgentSpec, added: Iterable[AgentSpec]) -> bool:
+    """A gateway gets another name with the first route of its port. Both gateways listen there until the verdict."""
+    return old.arguments.startswith(COMMAND) and any(
+        new.ports == old.ports
+        and new.arguments.startswith(COMMAND)
+        and may_hand_over(old.agent_type, new.agent_type, old.ports[0])
+        for new in added
+    )
 
 
 def find_moved_values(old: AgentSpec, new: AgentSpec) -> dict[str, str]:

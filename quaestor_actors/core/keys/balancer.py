@@ -24,6 +24,8 @@ from quaestor_actors.core.keys.value_types import (
     HostName,
     Megabytes,
     MetadataKey,
+    ModelName,
+    PathPrefix,
     Port,
     PositiveSeconds,
     RankingName,
@@ -75,7 +77,23 @@ class GatewayKeys(SectionKeys):
         None, "the port on which the gateway serves HTTP clients", default_text="required", fills={GatewaySpec: "port"}
     )
     host: ConfigKey[HostName] = ConfigKey(
-        "127.0.0.1", "the address on which the gateway listens", fills={GatewaySpec: "host"}
+        "127.0.0.1",
+        "the address on which the gateway listens",
+        details="The services that share a port need the same",
+        fills={GatewaySpec: "host"},
+    )
+    models: ConfigKey[tuple[ModelName, ...]] = ConfigKey(
+        (),
+        "on a [shared port](routes.md), the service gets the requests whose body names one of these as its `model`",
+        fills={GatewaySpec: "models"},
+    )
+    path_prefix: ConfigKey[PathPrefix | None] = ConfigKey(
+        None,
+        "on a [shared port](routes.md), the service gets the requests whose path begins so, such as `/ocr`",
+        details="With `/`, or without this key and `models`, the service gets the requests that no other takes",
+    )
+    strip_prefix: ConfigKey[bool] = ConfigKey(
+        False, "if true, the members get the path without `pathPrefix`", fills={GatewaySpec: "strips_prefix"}
     )
     max_wait_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         300.0,
@@ -99,7 +117,7 @@ class GatewayKeys(SectionKeys):
     )
     max_spool_megabytes: ConfigKey[Megabytes] = ConfigKey(
         10_000,
-        "the disk space that the gateway may use for [bodies and responses](http.md#bodies-and-streams)",
+        "the disk space that the gateway may use for the service's [bodies and responses](http.md#bodies-and-streams)",
         details="With 0, the gateway writes nothing to disk",
         fills={GatewaySpec: "max_spool_bytes"},
         unit=BYTES_PER_MEGABYTE,

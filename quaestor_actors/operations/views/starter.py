@@ -14,7 +14,8 @@ from quaestor_actors.util.data_classes import dataclass
 
 BALANCER_PORT = 5150
 FIRST_MEMBER_PORT = 5161
-GATEWAY_PORT = 8000
+GATEWAY_HOST, GATEWAY_PORT = "127.0.0.1", 8000
+POOL_BALANCER = "- agentType: LoadBalancer  # holds the queue"
 POOL_LIMIT = "Each request may go to another member. A server that keeps sessions or needs WebSockets does not fit."
 
 PoolProtocol = Literal["grpc", "http"]
@@ -53,6 +54,12 @@ class InitialConfig:
     count: int = 1
     pool: PoolProtocol | None = None
     """What the program speaks, if its only service gets a queue."""
+    port: int | None = None
+    """That of the pool's gateway, as are the next four fields."""
+    host: str = GATEWAY_HOST
+    models: tuple[str, ...] = ()
+    prefix: str | None = None
+    strips_prefix: bool = False
     balancer_file: str = ""
     """An existing file that configures the balancer, if any."""
     stateful_program: str | None = None
@@ -63,6 +70,14 @@ class InitialConfig:
     @property
     def has_notify_probe(self) -> bool:
         return self.needs is not None and self.needs.notifies and not self.services
+
+    @property
+    def gateway_port(self) -> int:
+        return self.port or GATEWAY_PORT
+
+    @property
+    def has_route(self) -> bool:
+        return bool(self.models) or self.prefix is not None
 
     @property
     def takes_port(self) -> bool:
@@ -105,10 +120,18 @@ def render_initial_config(starter: InitialConfig) -> str:
         "  memberMaxStartupRetries: never  # keep trying, however long an outage lasts; by default 25 failed starts",
         "",
         "agents:",
-        (
-            f"  - agentType: {_format_scalar(starter.agent)}  "
-            f"# its members are {starter.agent}/1, {starter.agent}/2 and so on"
-        ),
+        *(f"  {each}" for each in render_agent(starter)),
+        "",
+        *(_render_balancer(starter) if starter.pool is None else _render_pool_balancer(starter)),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def render_agent(starter: InitialConfig, *, is_item: bool = True) -> list[str]:
+    """Return the lines of the agent, as an item of a list or as an entry of a mapping."""
+    name, comment = _format_scalar(starter.agent), f"# its members are {starter.agent}/1, {starter.agent}/2 and so on"
+    lines = [
+        f"- agentType: {name}  {comment}" if is_item else f"{name}:  {comment}",
         f"    executablePath: {_format_scalar(starter.program)}",
         *_render_arguments(starter.arguments),
         *_render_variables(starter.variables),
@@ -126,10 +149,8 @@ def render_initial_config(starter: InitialConfig) -> str:
         ),
         "    # maxShutdownTimeSeconds: 45  # time for running work after the stop signal; then SIGKILL follows",
         "    # restart: permanent  # transient: only after a failure; temporary: never",
-        "",
-        *(_render_balancer(starter) if starter.pool is None else _render_pool_balancer(starter)),
     ]
-    return "\n".join(lines) + "\n"
+    return [each.removeprefix("  ") for each in lines]
 
 
 def _render_arguments(arguments: Sequence[str]) -> list[str]:
@@ -232,17 +253,24 @@ def _render_balancer(starter: InitialConfig) -> list[str]:
 
 def _render_pool_balancer(starter: InitialConfig) -> list[str]:
     return [
-        "  - agentType: LoadBalancer  # holds the queue",
+        f"  {POOL_BALANCER}",
         "",
         "loadBalancerConfig:",
         f"  port: {BALANCER_PORT}  # on localhost, until the cluster has several hosts",
         "  services:",
-        f"    {_format_scalar(starter.services[0])}:",
-        "      queue: true  # each call waits for the first free member",
-        "      requestCapacity: 1  # how many calls one member gets at once",
-        "      # order: shortestFirst  # short calls pass long ones, as far as their path or size tells them apart",
-        "      # maxWaitingCalls: 1000  # further calls of one client are refused",
-        "      # badInputSeconds: 600  # for so long, a request that has cost two processes is refused",
+        *(f"    {each}" for each in render_pool_service(starter)),
+    ]
+
+
+def render_pool_service(starter: InitialConfig) -> list[str]:
+    """Return the lines of the pool's entry in `services`."""
+    return [
+        f"{_format_scalar(starter.services[0])}:",
+        "  queue: true  # each call waits for the first free member",
+        "  requestCapacity: 1  # how many calls one member gets at once",
+        "  # order: shortestFirst  # short calls pass long ones, as far as their path or size tells them apart",
+        "  # maxWaitingCalls: 1000  # further calls of one client are refused",
+        "  # badInputSeconds: 600  # for so long, a request that has cost two processes is refused",
         *(_render_gateway(starter) if starter.pool == "http" else []),
     ]
 
@@ -250,15 +278,31 @@ def _render_pool_balancer(starter: InitialConfig) -> list[str]:
 def _render_gateway(starter: InitialConfig) -> list[str]:
     stops = starter.needs is not None and starter.needs.stops_without_caller
     return [
-        f"      # {POOL_LIMIT}",
-        "      gateway:  # for HTTP clients",
-        f"        port: {GATEWAY_PORT}",
-        "        # host: 0.0.0.0  # for other machines",
-        f"        freePaths: [{', '.join(_FREE_PATHS)}]  # they take no slot",
-        "        retryWhenNotReady: true  # a request that a loading member turns away is sent again, even a POST",
-        f"        {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops when its client leaves",
-        "        # maxWaitSeconds: 300  # a request that has waited so long for a member gets status 504",
+        f"  # {POOL_LIMIT}",
+        "  gateway:  # for HTTP clients",
+        f"    port: {starter.gateway_port}",
+        "    # host: 0.0.0.0  # for other machines"
+        if starter.host == GATEWAY_HOST
+        else f"    host: {_format_scalar(starter.host)}  # as for the other services of this port",
+        *_render_route(starter),
+        f"    freePaths: [{', '.join(_FREE_PATHS)}]  # they take no slot",
+        "    retryWhenNotReady: true  # a request that a loading member turns away is sent again, even a POST",
+        f"    {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops when its client leaves",
+        "    # maxWaitSeconds: 300  # a request that has waited so long for a member gets status 504",
     ]
+
+
+def _render_route(starter: InitialConfig) -> list[str]:
+    lines = []
+    if starter.models:
+        names = ", ".join(map(_format_scalar, starter.models))
+        lines.append(f"    models: [{names}]  # it gets the requests whose body names such a model")
+    if starter.prefix is not None:
+        lines += [
+            f"    pathPrefix: {_format_scalar(starter.prefix)}  # it gets the requests whose path begins so",
+            f"    {'' if starter.strips_prefix else '# '}stripPrefix: true  # its members get the rest of the path",
+        ]
+    return lines
 
 
 def _format_scalar(text: str) -> str:

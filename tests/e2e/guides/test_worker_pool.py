@@ -47,12 +47,12 @@ def empty(tmp_path: Path) -> Iterator[Shell]:
 
 def test__guide__makes_a_pool_of_a_plain_server__for_http_and_for_grpc(empty, checkout, tmp_path):
     require_programs("flite", "curl")
-    ports, start = {port: str(free_port()) for port in ("5150", "8000", "8001")}, "quaestor cluster --detach"
+    ports = {port: str(free_port()) for port in ("5150", "8000")}
+    start, apply = "quaestor cluster --detach", "quaestor apply --yes"
     # Other clusters of this machine may have the ports that `init` writes.
-    on_ports = f"sed -i 's/5150/{ports['5150']}/; s/8000/{ports['8000']}/; s/settleSeconds: 30/settleSeconds: 1/' *.yml"
+    on_ports = f"sed -i 's/ 5150/ {ports['5150']}/; s/ 8000/ {ports['8000']}/; /settle/s/: 30/: 1/' *.yml"
     given = {"git+URL": f"git+file://localhost{checkout}", "sudo apt-get install": "true", **ports}
-    given |= {"ocr:app": "web:app", ".venv/bin/": "", "settleSeconds: 30": "settleSeconds: 1"}
-    given |= {start: f"{on_ports} && {start}"}
+    given |= {"ocr:app": "web:app", start: f"{on_ports} && {start}", apply: f"{on_ports} && {apply}"}
 
     def follow_sections(*headings):
         follow(read_sections(GUIDE, *headings), empty, folder=tmp_path / "empty" / "speech" / "app", given=given)
@@ -66,14 +66,16 @@ def test__guide__makes_a_pool_of_a_plain_server__for_http_and_for_grpc(empty, ch
         "Load new code",
         "Add a second model",
     )
-    for port in (ports["8000"], ports["8001"]):
-        request = f"curl -fsS -w '\\n' --data-binary @sample.wav http://localhost:{port}/transcribe"
+    workers = set()
+    for path in "transcribe", "ocr/transcribe":
+        request = f"curl -fsS -w '\\n' --data-binary @sample.wav http://localhost:{ports['8000']}/{path}"
         answers = type_in(
             empty, f"quaestor wait > /dev/null 2>&1; ({request} & {request} & wait) > answers; cat answers"
         )
-        assert len(set(re.findall(r'"hello world","worker":"process (\d+)', answers))) == 2
+        workers |= set(re.findall(r'"hello world","worker":"process (\d+)', answers))
+    assert len(workers) == 4
 
-    given |= {"init --pool grpc": "init --force --pool grpc", start: f"{on_ports} && quaestor apply --yes"}
+    given |= {"init --pool grpc": "init --force --pool grpc", start: given[apply]}
     follow_sections("A gRPC server")
     # The server has one thread, and no health service.
     answers = type_in(empty, f"quaestor wait && BALANCERS=localhost:{ports['5150']} python client.py 6 60")

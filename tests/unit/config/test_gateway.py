@@ -1,13 +1,16 @@
 """The `gateway` of a service becomes an agent."""
 
+import json
 import shlex
 from contextlib import nullcontext
+from importlib.metadata import PackageNotFoundError
 
 import pytest
 from support.certificates import Authority
 
-from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster, load_standalone_balancer
-from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster, load_standalone_balancer, servers
+from quaestor_actors.core.changes.planning import plan_change
+from quaestor_actors.core.gateway import GatewaySpec, read_gateway
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.util import records
 
@@ -101,3 +104,79 @@ def test__balancer_without_a_cluster__refuses_a_gateway(tmp_path):
     (tmp_path / LOAD_BALANCER_FILE).write_text(f"loadBalancerConfig: {{services: {services}}}\nagents: []\n")
     with pytest.raises(ConfigError, match="use `quaestor cluster`"):
         load_standalone_balancer(tmp_path, environ={})
+
+
+def load_shared(directory, **gateways):
+    """Each service gets an agent, and port 8000 unless it names another."""
+    agents = {name: {"executablePath": "sh", "serviceNames": [name], "probe": "http"} for name in gateways}
+    services = {name: {"queue": True, "gateway": {"port": 8000, **keys}} for name, keys in gateways.items()}
+    file = {"clusterConfig": {"name": "c"}, "agents": {**agents, "LoadBalancer": {}}}
+    (directory / CLUSTER_FILE).write_text(json.dumps({**file, "loadBalancerConfig": {"services": services}}))
+    return load_cluster(directory, environ={"PATH": "/usr/bin:/bin"})
+
+
+def list_gateways(loaded):
+    return {each.agent_type: specs for each in loaded.spec.agents if (specs := read_gateway(each.arguments))}
+
+
+def test__services_of_one_port__have_one_agent__and_their_own_limits(tmp_path):
+    loaded = load_shared(
+        tmp_path,
+        A={"models": ["org/a:7b", "it's"], "maxWaitSeconds": 5},
+        B={"pathPrefix": "/b/", "stripPrefix": True, "maxWaitSeconds": 900},
+        C={},
+        D={"port": 8001},
+    )
+    gateways = list_gateways(loaded)
+    assert (list(gateways), loaded.warnings) == (["gateway-8000", "D-gateway"], ())
+    assert [(each.models, each.path_prefix, each.max_wait_s) for each in gateways["gateway-8000"]] == [
+        (("org/a:7b", "it's"), None, 5),
+        ((), "/b", 900),
+        ((), None, 300),
+    ]
+    assert loaded.spec.agents[-2].stop.deadline_s > 900
+
+
+def test__one_port_on_different_addresses__has_a_gateway_for_each_service(tmp_path):
+    assert list(list_gateways(load_shared(tmp_path, A={}, B={"host": "127.0.0.2"}))) == ["A-gateway", "B-gateway"]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "message"),
+    [
+        ({}, {}, "B.gateway.port: A takes the rest of port 8000 already; give one of them models or a pathPrefix"),
+        ({}, {"models": "b", "pathPrefix": "/"}, "B.gateway.pathPrefix: A takes the rest"),
+        ({"models": ["a", "b"]}, {"models": "b"}, "B.gateway.models: b leads to A already"),
+        ({"pathPrefix": "/a"}, {"pathPrefix": "/a/"}, "B.gateway.pathPrefix: /a leads to A already"),
+        ({"host": "127.0.0.2"}, {"models": "b"}, "B listens on 127.0.0.1, but A on 127.0.0.2, and both on port 8000"),
+        ({}, {"pathPrefix": "b"}, "a path that starts with /"),
+        ({}, {"pathPrefix": "/b/*"}, "such as /ocr, without"),
+        ({}, {"models": "{Port}"}, "without braces"),
+        ({}, {"models": [""]}, "B.gateway.models"),
+    ],
+)
+def test__ambiguous_or_invalid_route__is_one_error(tmp_path, first, second, message):
+    with pytest.raises(ConfigError, match=message) as raised:
+        load_shared(tmp_path, A=first, B=second)
+    assert len(raised.value.faults) == 1
+
+
+def test__parsers__are_needed_only_for_models(tmp_path, monkeypatch):
+    def find(package):
+        if package == "msgspec":
+            raise PackageNotFoundError
+
+    monkeypatch.setattr(servers, "distribution", find)
+    load_shared(tmp_path, A={}, B={"pathPrefix": "/b"})
+    with pytest.raises(ConfigError, match="the package msgspec is missing; add the extra `gateway`"):
+        load_shared(tmp_path, A={"models": "a"})
+
+
+def test__first_route_of_a_port__renames_its_gateway_without_a_gap(tmp_path):
+    def has_gap(old, new):
+        return any(step.released for step in plan_change(old.spec, None, new.spec, {}).steps)
+
+    alone, shared = load_shared(tmp_path, A={}), load_shared(tmp_path, A={}, B={"models": "b"})
+    assert not has_gap(alone, shared)
+    assert not has_gap(shared, alone)
+    assert has_gap(alone, load_shared(tmp_path, B={})), "it would give the requests of A to B"

@@ -248,6 +248,9 @@ def test__every_key__changes_the_specification_and_is_named_in_plans(
     first = next(others)[1] if without is None else without
     value, other = next(((value, spec) for value, spec in others if spec != first), (None, None))
     assert other is not None, f"{key} is accepted, but does not change the specification"
+    if kind is GatewayKeys and key in {"models", "pathPrefix"}:
+        assert other.agents[-1].agent_type == f"gateway-{other.agents[-1].ports[0]}"
+        return
     if kind is GatewayKeys or key == "gateway":
         # It stands for an agent, whose arguments have its keys.
         assert observe_effect(first, other) is ChangeEffect.REPLACE

@@ -65,11 +65,13 @@ class Caller:
 
 
 class GatewayPool(WebPool):
-    def start_gateway(self, *, port=None, patience_s=PATIENCE_S, files=1_000, environment=None, **spec):
+    def start_gateway(self, *, port=None, patience_s=PATIENCE_S, files=1_000, environment=None, routes=None, **spec):
+        """`routes` has the further settings of each service on a shared port."""
         self.port = port or free_port()
-        spec = GatewaySpec(**{"port": self.port, "service": "Worker", "balancer": self.address, **spec})
+        common = {"port": self.port, "balancer": self.address, **spec}
+        specs = [GatewaySpec(**{"service": name, **common, **own}) for name, own in (routes or {"Worker": {}}).items()]
         self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115 - the stack closes it
-        command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s, files), records.dumps(spec)]
+        command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s, files), *map(records.dumps, specs)]
         self.gateway = self.enter_context(
             subprocess.Popen(command, stderr=self._log, env=os.environ | (environment or {}))
         )
@@ -102,7 +104,8 @@ class GatewayPool(WebPool):
 
 @contextmanager
 def run_pool(members=1, *, service=None, **gateway):
-    with GatewayPool(members, **{"is_http": True, **(service or {})}) as pool:
+    names = tuple(gateway.get("routes", ["Worker"]))
+    with GatewayPool(members, names=names, **{"is_http": True, **(service or {})}) as pool:
         yield pool.start_gateway(**gateway)
         assert "Traceback" not in pool.log
 

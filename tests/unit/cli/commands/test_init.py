@@ -19,6 +19,7 @@ from testbed.command_line import Answer, quaestor
 from quaestor_actors.cli.commands.init import build_initial_config
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster
 from quaestor_actors.core.agent.rules import compute_max_surge
+from quaestor_actors.core.gateway import read_gateway
 from quaestor_actors.core.probe import ProbeKind
 from quaestor_actors.core.spec import AgentSpec, ClusterSpec
 from quaestor_actors.operations.views.starter import render_initial_config
@@ -379,3 +380,87 @@ def test__any_words__are_refused_or_reach_the_program(
     assert shlex.split(agent.arguments) == arguments
     assert dict(agent.environment) == {"X": variable}
     assert set(agent.service_names) == set(services)
+
+
+def add_pool(*options: str) -> Answer:
+    return quaestor("init", "--pool", "http", *options, "--", "server", "{Port}")
+
+
+def list_routes(spec: ClusterSpec) -> list[tuple[object, ...]]:
+    gateways = (each for agent in spec.agents for each in read_gateway(agent.arguments))
+    return [
+        (each.service, each.host, each.port, each.models, each.path_prefix, each.strips_prefix) for each in gateways
+    ]
+
+
+def test__further_pools__join_the_gateway__and_leave_the_file_as_it_was() -> None:
+    written(add_pool("--service", "A", "--port", "9000"))
+    file = Path(CLUSTER_FILE)
+    file.write_text(before := file.read_text().replace("# host: 0.0.0.0", "host: 0.0.0.0"))
+    file.chmod(0o640)
+    answer = add_pool("--service", "B", "--model", "org/b:7b", "--model", "1.5")
+    assert answer.out == f"added B to {CLUSTER_FILE}, at http://0.0.0.0:9000\n"
+    written(add_pool("--service", "C", "--prefix", "/c", "--strip-prefix"))
+    written(quaestor("init", "--pool", "grpc", "--service", "G", "server", "{Port}"))
+    assert list_routes(written(add_pool("--service", "D", "--port", "9001"))) == [
+        ("A", "0.0.0.0", 9000, (), None, False),  # noqa: S104 - nothing listens
+        ("B", "0.0.0.0", 9000, ("org/b:7b", "1.5"), None, False),  # noqa: S104
+        ("C", "0.0.0.0", 9000, (), "/c", True),  # noqa: S104
+        ("D", "127.0.0.1", 9001, (), None, False),
+    ]
+    agents, _, balancer = before.partition("\nloadBalancerConfig:")
+    assert file.read_text().startswith(agents)
+    assert balancer in file.read_text()
+    assert file.stat().st_mode & 0o777 == 0o640
+
+
+WEB = "{executablePath: server, probe: none}"
+FILES = [
+    "agents:\n- agentType: Web  # mine\n  executablePath: server\n  # probe: tcp\n\n# the end",
+    f"agents:\n    Web: {WEB}  # mine\n    LoadBalancer:\nLoadBalancerConfig:\n    port: 5151  # mine\n",
+    "agents: []  # mine\nloadBalancerConfig:\n  services:  # mine\n  port: 5151\n",
+    "agents:\n  - {agentType: LoadBalancer}\nloadBalancerConfig:",
+    f"agents: {{Web: {WEB}}}  # mine\nloadBalancerConfig: {{services: {{}}}}\n",
+    "include: others/*.yml  # mine\nloadBalancerConfig: {port: 5151}\n...\n",
+    f"agents:\n  Web: &web {WEB}\n  Other: *web\n  Last:\n    executablePath: >-\n      server\n",
+]
+
+
+@pytest.mark.parametrize("text", FILES)
+@pytest.mark.parametrize(("encoding", "newline"), [("utf-8", "\n"), ("utf-8-sig", "\r\n"), ("utf-16", "\r\n")])
+def test__pool__is_added_to_a_file_of_any_style(text: str, encoding: str, newline: str) -> None:
+    file = Path(CLUSTER_FILE)
+    file.write_text(f"clusterConfig: {{name: shop}}\n{text}", encoding, newline=newline)
+    before = load_cluster(Path(), environ=os.environ).spec.agents
+    assert (answer := add_pool("--service", "A", "--model", "a")).code == 0, answer.err
+    spec = load_cluster(Path(), environ=os.environ).spec
+    assert list_routes(spec) == [("A", "127.0.0.1", 8000, ("a",), None, False)]
+    assert all(each in spec.agents for each in before)
+    after = file.read_bytes().decode(encoding)
+    assert set(re.findall(r"#.*", text)) <= set(re.findall(r"#[^\r\n]*", after))
+    assert set(re.findall(r"\r?\n", after)) == {newline}
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ("--service a", "has A; to add another pool, give that a new name with --service"),
+        ("--service C", "A takes all of port 8000; to add a pool, pass --model, --prefix or another --port"),
+        ("--service C --model b", "C.gateway.models: b leads to B already"),
+    ],
+)
+def test__pool_that_does_not_fit_the_file__changes_nothing(options: str, message: str) -> None:
+    written(add_pool("--service", "A"))
+    written(add_pool("--service", "B", "--model", "b"))
+    before = Path(CLUSTER_FILE).read_bytes()
+    answer = add_pool(*options.split())
+    assert (answer.code, Path(CLUSTER_FILE).read_bytes()) == (5, before)
+    assert message in answer.err
+
+
+def test__options_of_the_gateway__are_checked__and_a_program_keeps_its_own() -> None:
+    assert refused("--port", "80", "server").startswith("--port, --model and --prefix need --pool http")
+    assert refused("--pool", "http", "--strip-prefix", "server", "{Port}") == "--strip-prefix needs --prefix"
+    assert refused("--pool", "http", "--prefix", "ocr", "server", "{Port}").startswith("--prefix: expected a path")
+    agent = first_agent(quaestor("init", "--pool", "http", "server", "--model", "m", "--port", "{Port}"))
+    assert agent.arguments == "--model m --port {Port}"
