@@ -22,7 +22,6 @@ from balancing.children import ChildError
 from balancing.goals import Goal, is_broken
 from balancing.web_pool import SETTLE_S, run_cluster
 from balancing.whole_run import BROKEN_GOAL, conditions, run
-from measure.processes import proportional_bytes
 from testbed.cluster import Cluster
 from testbed.ports import free_port
 
@@ -69,14 +68,18 @@ def _time_ms(connection: HTTPConnection, path: str, body: bytes | list[bytes], h
     return 1000 * (time.perf_counter() - began)
 
 
-def _measure_own_mb(cluster: Cluster, ports: Sequence[int]) -> float:
+def _measure_own_mb(cluster: Cluster, ports: Sequence[int], title: str) -> float:
     """Return the PSS of all processes but the workers, after each pool has had calls."""
     for at, port in enumerate(ports):
         with closing(HTTPConnection("127.0.0.1", port)) as connection:
             for _ in range(50):
                 _time_ms(connection, "/v1/work", b'{"model": "m%d"}' % at, {})
     time.sleep(SETTLE_S)
-    return proportional_bytes(each.pid for each in cluster.processes() if str(_WORKER) not in each.cmdline()) / 1e6
+    launcher, *_ = cluster.processes()
+    own = [each for each in (launcher, *launcher.children(recursive=True)) if str(_WORKER) not in each.cmdline()]
+    pss_mb, uss_mb = (sum(getattr(each.memory_full_info(), name) for each in own) / 1e6 for name in ("pss", "uss"))
+    print(f"memory with {title}: {pss_mb:.0f} MB, of which {uss_mb:.0f} MB are private to one process")
+    return float(pss_mb)
 
 
 def _measure_added_ms(shared: HTTPConnection, own: HTTPConnection, kind: str) -> float:
@@ -103,18 +106,17 @@ def _measure(directory: Path, pools: int) -> int:
     routes = [{"port": port, "models": [f"m{at}"], "pathPrefix": f"/p{at}"} for at in range(pools)]
     # One at a time, because processes that share pages also share their PSS.
     with _run_pools(directory, [{"port": each} for each in ports]) as cluster:
-        apart_mb = _measure_own_mb(cluster, ports)
+        _measure_own_mb(cluster, ports, f"{pools} ports")
     with _run_pools(directory, routes) as cluster:
-        shared_mb = _measure_own_mb(cluster, [port] * pools)
-        print(f"memory: {shared_mb:.0f} MB on one port, {apart_mb:.0f} MB on {pools} ports")
-        with (
-            _run_pools(directory, [{"port": ports[0]}]),
-            closing(HTTPConnection("127.0.0.1", port)) as shared,
-            closing(HTTPConnection("127.0.0.1", ports[0])) as own,
-        ):
-            time.sleep(SETTLE_S)
-            added = {kind: _measure_added_ms(shared, own, kind) for kind in _REQUESTS}
-            _show_stall(shared, port)
+        shared_mb = _measure_own_mb(cluster, [port] * pools, "one port")
+    with (
+        _run_pools(directory, [*routes, {"port": ports[0]}]),
+        closing(HTTPConnection("127.0.0.1", port)) as shared,
+        closing(HTTPConnection("127.0.0.1", ports[0])) as own,
+    ):
+        time.sleep(SETTLE_S)
+        added = {kind: _measure_added_ms(shared, own, kind) for kind in _REQUESTS}
+        _show_stall(shared, port)
     goals = [
         Goal(title=f"quaestor's own memory with {pools} pools on one port", measured=shared_mb, limit=150, unit="MB"),
         *(Goal(title=f"added by a route: {kind}", measured=ms, limit=0.3, unit="ms") for kind, ms in added.items()),

@@ -43,8 +43,7 @@ async def find_model(exchange: Exchange) -> str:
     """Return "" if the body names none. Raise a `ValueError` if it cannot be parsed, or else a `Refusal`."""
     headers, body = exchange.request.headers, exchange.upload.spool
     coding = headers.get(hdrs.CONTENT_ENCODING, "").lower().removeprefix("identity")
-    kind, options = parse_options_header(headers.get(hdrs.CONTENT_TYPE, "").encode(errors="surrogateescape"))
-    boundary = options.get(b"boundary", b"") if kind.strip() == b"multipart/form-data" else None
+    boundary = exchange.upload.boundary
     if coding not in {"", "gzip", "x-gzip", "deflate"}:
         raise ValueError("its Content-Encoding is neither gzip nor deflate")
     # Its type tells nothing: curl gives JSON that of a form, and browsers that of text.

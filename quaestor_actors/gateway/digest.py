@@ -17,7 +17,7 @@ class Digest:
     def __init__(self, request: web.BaseRequest) -> None:
         kind = parse_mimetype(request.headers.get(hdrs.CONTENT_TYPE, ""))
         boundary = kind.parameters.get("boundary", "")
-        self.is_form = (kind.type, kind.subtype) == ("multipart", "form-data")
+        self.form_boundary = _encode(boundary) if (kind.type, kind.subtype) == ("multipart", "form-data") else None
         self._boundary, self._tail = _encode(boundary and f"--{boundary}"), b""
         lines = (
             request.method,

@@ -35,7 +35,9 @@ class Upload:
         self._is_ready, self._is_opened = asyncio.Event(), False
         self._reader: asyncio.Task[None] | None = None
         self._digest = Digest(request)
-        self._is_document = request.content_length is not None or self._digest.is_form
+        self.boundary = self._digest.form_boundary
+        """None unless the body is a multipart form."""
+        self._is_document = request.content_length is not None or self.boundary is not None
         self.input = b""
         """The digest of the request, once its body is complete."""
         self.fault: Refusal | None = None
