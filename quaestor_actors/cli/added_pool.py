@@ -48,7 +48,7 @@ def add_pool(starter: InitialConfig, directory: Path, shown: Path) -> InitialCon
 
 
 def _refuse(file: Path, reason: str) -> ConflictError:
-    return ConflictError(f"{file} is there already, and {reason}; nothing was written (--force replaces the file)")
+    return ConflictError(f"{file} is there already, and {reason}; nothing was written")
 
 
 def _choose_address(starter: InitialConfig, gateways: list[GatewaySpec]) -> InitialConfig:
@@ -63,10 +63,10 @@ def _choose_address(starter: InitialConfig, gateways: list[GatewaySpec]) -> Init
 
 def _find_obstacle(starter: InitialConfig, loaded: LoadedClusterConfig, gateways: list[GatewaySpec]) -> str:
     if len(loaded.files) > 1:
-        return f"has the balancer's settings in {loaded.files[1].name}; move them into it, or add the pool yourself"
+        return f"{loaded.files[1].name} sets up its balancer; move loadBalancerConfig into the cluster's file first"
     for agent in loaded.spec.agents:
         if agent.agent_type.lower() == starter.agent.lower() or starter.services[0] in agent.service_names:
-            return f"has {agent.agent_type}; to add another pool, give that a new name with --service"
+            return f"has {agent.agent_type}; give a further pool another --service (--force drops all agents)"
     if starter.pool == "http" and not starter.has_route:
         for each in (each for each in gateways if each.port == starter.gateway_port and not each.has_route):
             return f"{each.name} takes all of port {each.port}; to add a pool, pass --model, --prefix or another --port"

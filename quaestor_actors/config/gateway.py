@@ -152,16 +152,16 @@ def _group_by_gateway(
         for key, value in list_routes(spec.models, spec.path_prefix):
             if (owner := owners.setdefault((key, value), spec)) is spec:
                 continue
+            both = f"both {owner.name} and {spec.name}"
             if value == REST:
-                text = (
-                    f"{owner.name} takes the rest of port {spec.port} already; give one of them models or a pathPrefix"
-                )
-                report.add_error(
-                    section.locate_key(key if key in section.entries else "port"), f"{text}, or another port"
-                )
+                text = f"{both} take the rest of port {spec.port}; give one models, a pathPrefix or another port"
             else:
-                text = f"{value} leads to {owner.name} already, on the same port; keep it for only one service"
-                report.add_error(section.locate_key(key), text)
+                text = f"{value} leads to {both} on port {spec.port}; keep it for only one of them"
+            report.add_error(section.locate_key(key if key in section.entries else "port"), text)
+        if spec.path_prefix == "/v1" and any(each.models for each in sections if each is not spec):
+            report.warn(
+                section.locate_key("pathPrefix"), "takes all requests of OpenAI's clients, whatever their model"
+            )
     return [sections]
 
 
@@ -197,7 +197,7 @@ def _build_section(specs: Sequence[GatewaySpec], gateway: ConfigSection[GatewayK
         # Beside its successor, it still serves the requests that wait.
         max_shutdown_time_seconds=max(each.max_wait_s + (each.max_call_s or 0) for each in specs) + LAST_ANSWER_S,
         # Its other processes search the bodies of those requests.
-        stop_signal_target=StopSignalTarget.MAIN if any(each.models for each in specs) else StopSignalTarget.GROUP,
+        stop_signal_target=StopSignalTarget.MAIN if any(each.has_route for each in specs) else StopSignalTarget.GROUP,
     )
     port = gateway.entries["port"]
     node = port.value_node

@@ -46,6 +46,8 @@ async def find_model(exchange: Exchange) -> str:
     boundary = exchange.upload.boundary
     if coding not in {"", "gzip", "x-gzip", "deflate"}:
         raise ValueError("its Content-Encoding is neither gzip nor deflate")
+    if boundary == b"":
+        raise ValueError("its Content-Type names no boundary; let your client write that header")
     # Its type tells nothing: curl gives JSON that of a form, and browsers that of text.
     if boundary is None and not coding and body.read_at(0).lstrip(codecs.BOM_UTF8 + b" \t\r\n")[:1] not in b"{":
         raise ValueError("it is neither a JSON object in UTF-8 nor a multipart form")

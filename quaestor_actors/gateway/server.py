@@ -53,6 +53,7 @@ HAND_OVER_S = 0.2
 """Within so long, the connections are accepted that the kernel has given to this process."""
 LAST_REQUESTS_S = 2.0
 """At the end, open connections may bring one more request for so long. Its answer tells their callers to reconnect."""
+RECHECK_S = 0.05
 
 log = logging.getLogger(__name__)
 
@@ -73,6 +74,8 @@ class Gateway:
         self._unrouted = self._share(widen_limits(specs), "")
         self._parts = [self._unrouted, *(each.shared for each in self._services.values())]
         self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
+        self._kept_at = 0.0
+        """When an answer has last left its connection open."""
 
     def _share(self, spec: GatewaySpec, title: str) -> Shared:
         signs = Signs()
@@ -103,7 +106,9 @@ class Gateway:
                     service.shared, self._caller_key, has_prefix=self._routes.find_by_path(exchange.path) is spec
                 )
                 await service.answer(exchange, has_room=self._has_room(service.calls, service.shared))
-            return await exchange.finish()
+            if (response := await exchange.finish()).keep_alive is not False:
+                self._kept_at = time.monotonic()
+            return response
 
     def _has_room(self, requests: Sized, shared: Shared) -> bool:
         """A service leaves as many descriptors to the others as it has itself. So no full one can take them all."""
@@ -136,23 +141,33 @@ class Gateway:
         return describe_gateway(self._specs, drain, *(each for each in Sign if each in signs))
 
     async def finish(self) -> None:
-        """Without a successor, the cluster may be stopping. Requests would then wait in vain, so they are refused.
-
-        A drained host has left the members to the others, so its requests wait for as long as they have a queue.
-        """
-        host, port = self._specs[0].host, self._specs[0].port
-        while self._running:
-            if (await check_tcp_connect(host, port, timeout_s=BALANCER_TIMEOUT_S)).health is Health.UNREACHABLE:
-                self._refuse_waiting()
+        """Return when no request is left, and none is expected on an open connection."""
+        self._kept_at = time.monotonic()
+        while True:
+            # A stream that has begun earlier could not tell its caller to reconnect.
+            while self.connections.connections and time.monotonic() < self._kept_at + LAST_REQUESTS_S:  # noqa: ASYNC110 - two conditions
+                await asyncio.sleep(RECHECK_S)
+            if not self._running:
+                return
+            await self._refuse_hopeless()
             if self._running:
                 await asyncio.wait(self._running, timeout=STATUS_INTERVAL_S)
 
-    def _refuse_waiting(self) -> None:
+    async def _refuse_hopeless(self) -> None:
+        """Requests wait in vain if their service has been removed. Without a successor, the cluster may be stopping.
+
+        A drained host has left the members to the others, so its requests wait for as long as they have a queue.
+        """
+        successor = await check_tcp_connect(self._specs[0].host, self._specs[0].port, timeout_s=BALANCER_TIMEOUT_S)
+        is_last, is_drained = successor.health is Health.UNREACHABLE, self._door.is_drained
         for service in self._services.values():
-            has_queue = time.monotonic() < service.watch.slots.link.outage_since + OUTAGE_S
-            for call in () if self._door.is_drained and has_queue else service.calls:
+            watch = service.watch
+            watch.keep_active(now := time.monotonic())
+            is_removed = watch.state is WatchState.CURRENT and not watch.picker.has_queue
+            has_queue = now < watch.slots.link.outage_since + OUTAGE_S
+            for call in service.calls if is_removed or (is_last and not (is_drained and has_queue)) else ():
                 call.stop_waiting()
-        for exchange in () if self._door.is_drained else self._router.searching:
+        for exchange in self._router.searching if is_last and not is_drained else ():
             exchange.on_trouble()
 
 
@@ -177,9 +192,9 @@ async def serve(specs: Sequence[GatewaySpec]) -> None:
         route_to_successor(first.port, is_elder=bool(predecessors & _list_other_listeners(listener)))
         await asyncio.sleep(HAND_OVER_S)
         listener.close()
-        if server.connections:
-            await asyncio.sleep(LAST_REQUESTS_S)
         await gateway.finish()
+        # During `shutdown`, an idle connection would stay open, and ignore a request.
+        server.pre_shutdown()
         await server.shutdown(LAST_REQUESTS_S)
 
 

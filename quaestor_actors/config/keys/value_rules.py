@@ -361,8 +361,8 @@ def _check_path_prefix(text: str) -> str:
 
 
 def _check_model_name(text: str) -> str:
-    if not re.fullmatch(r"[^{}\s]([^{}]{0,198}[^{}\s])?", text) or not text.isprintable():
-        raise _expected_text("a name of at most 200 characters, without braces", text)
+    if not re.fullmatch(r"[^{}*,]{1,200}", text) or not text.isprintable() or text != text.strip():
+        raise _expected_text("one exact name of at most 200 characters, without *, commas or braces", text)
     return text
 
 

@@ -14,6 +14,8 @@ from enum import Enum
 from itertools import groupby
 from typing import Any, Final, NamedTuple
 
+from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.core.gateway_routes import list_routes
 from quaestor_actors.core.keys.declaration import ConfigKey, ValueDisplayStyle
 from quaestor_actors.core.keys.sections import KEY_SECTIONS
 from quaestor_actors.core.location import join_address
@@ -40,6 +42,7 @@ from quaestor_actors.core.spec import (
     StopSpec,
     StoreSpec,
 )
+from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 PlainValue = str | int | float | tuple[str | int, ...] | None
@@ -183,6 +186,22 @@ def diff_specs(
     """Return the changed values between two specifications of one class. `without` and `only` name fields."""
     chosen = (each for each in fields(new) if each.name not in without and (only is None or each.name in only))
     return tuple(change for each in chosen for change in _diff_field("", each, old, new))
+
+
+def diff_routes(old: Sequence[GatewaySpec], new: Sequence[GatewaySpec]) -> Iterator[ValueChange]:
+    """Yield the changes in the services of a shared port: in their routes, or else in their other settings."""
+    before, after = ({each.name: each for each in specs} for specs in (old, new))
+    for name in before | after:
+        first, second = before.get(name), after.get(name)
+        if _describe_routes(first) != _describe_routes(second):
+            yield f"routes of {name}", _describe_routes(first), _describe_routes(second)
+        elif first != second:
+            yield f"gateway of {name}", records.dumps(first), records.dumps(second)
+
+
+def _describe_routes(spec: GatewaySpec | None) -> str | None:
+    routes = () if spec is None else list_routes(spec.models, spec.path_prefix)
+    return ", ".join(value or "the rest" for _, value in routes) or None
 
 
 def _diff_field(path: str, field: Field[Any], old: Any, new: Any) -> Iterator[ValueChange]:

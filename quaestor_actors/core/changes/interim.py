@@ -38,7 +38,7 @@ def merge(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
         agents=tuple(filter(None, agents)),
         actors=tuple(actors.values()),
         static_agents=tuple(index_agents((*new.static_agents, *old.static_agents)).values()),
-        balancer=new.balancer if _needs_new_balancer(old.balancer, new.balancer) else old.balancer,
+        balancer=_merge_balancer(old.balancer, new.balancer),
         stores=new.stores or old.stores,
         metrics=old.metrics or new.metrics,
         api=old.api or new.api,
@@ -86,9 +86,14 @@ def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | No
     )
 
 
-def _needs_new_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> bool:
-    """Return whether new members may need the new balancer to serve, or to be offered."""
+def _merge_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> BalancerSpec | None:
+    """Keep the old balancer, unless new members may need the new one to serve, or to be offered."""
     if old is None or new is None:
-        return old is None
+        return old or new
     is_added = new.dns not in {None, old.dns} or new.xds not in {None, old.xds}
-    return is_added or (old.certificate, old.ca_certificate_file) != (new.certificate, new.ca_certificate_file)
+    if is_added or (old.certificate, old.ca_certificate_file) != (new.certificate, new.ca_certificate_file):
+        return new
+    # A gateway on trial has the requests of its new services already, perhaps for a model that another has served.
+    known = {each.name for each in old.services}
+    added = [each for each in new.services if each.is_http and each.name not in known]
+    return replace(old, services=tuple(sorted((*old.services, *added), key=lambda each: each.name))) if added else old

@@ -8,9 +8,16 @@ from typing import Final
 
 from quaestor_actors.core.agent.launch import LAUNCH_SPEC_FIELD_NAMES, compute_launch_fingerprints
 from quaestor_actors.core.changes.conflicts import find_moved_values
-from quaestor_actors.core.changes.differences import ValueChange, describe_changes, diff_specs, format_ranges
+from quaestor_actors.core.changes.differences import (
+    ValueChange,
+    describe_changes,
+    diff_routes,
+    diff_specs,
+    format_ranges,
+)
 from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
 from quaestor_actors.core.etcd.agent import find_etcd_agent
+from quaestor_actors.core.gateway import read_gateway
 from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.location import ClientTls
@@ -233,6 +240,9 @@ def _plan_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     )
     launch_fields = LAUNCH_SPEC_FIELD_NAMES | ({"probe"} if old_socket != new_socket else set())
     ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=launch_fields - {"ports"})
+    if any(each.has_route for each in read_gateway(new.arguments)):
+        others = diff_specs(old, new, only=launch_fields - {"ports", "arguments"})
+        started_with = (*diff_routes(read_gateway(old.arguments), read_gateway(new.arguments)), *others)
     settings = diff_specs(old, new, without=launch_fields | {"process_count"})
     replaced = [
         _build_action(

@@ -30,7 +30,8 @@ def test__copy__has_other_ports_and_the_same_settings(tmp_path: Path, ports: str
     original.mkdir()
     folder.mkdir()
     (original / CLUSTER_FILE).write_text(TEXT.replace("PORTS", ports), encoding=encoding)
-    balancer = "loadBalancerConfig: {port: '5150', services: {S: {queue: true, gateway: {port: 8000}}}}\n"
+    services = "S: {queue: true, gateway: {port: 8000}}, T: {queue: true, gateway: {port: 8000, pathPrefix: /t}}"
+    balancer = f"loadBalancerConfig: {{port: '5150', services: {{{services}}}}}\n"
     (original / LOAD_BALANCER_FILE).write_text(balancer, encoding=encoding)
     environ = {"PATH": "/bin"}
     copy = copy_configuration(original, folder, name="copy", environ=environ)
@@ -38,7 +39,7 @@ def test__copy__has_other_ports_and_the_same_settings(tmp_path: Path, ports: str
     assert after.name == "copy"
     assert after.balancer is not None
     assert not {5150, 5161, 5162, 5163, 8000} & {after.balancer.port, *after.agents[0].ports, *after.agents[-1].ports}
-    assert len(set(after.agents[0].ports)) == 3
+    assert (len(set(after.agents[0].ports)), len(after.agents)) == (3, len(before.agents))
     assert after.agents[0].environment == before.agents[0].environment
     assert after.agents[0].arguments == before.agents[0].arguments
     assert copy.valid_variant() != copy.intact_text != copy.invalid_variant()

@@ -9,7 +9,9 @@ import pytest
 from support.certificates import Authority
 
 from quaestor_actors.config import CLUSTER_FILE, LOAD_BALANCER_FILE, load_cluster, load_standalone_balancer, servers
+from quaestor_actors.core.changes.interim import merge
 from quaestor_actors.core.changes.planning import plan_change
+from quaestor_actors.core.changes.verdict import ConfigurationChange
 from quaestor_actors.core.gateway import GatewaySpec, read_gateway
 from quaestor_actors.errors import ConfigError
 from quaestor_actors.util import records
@@ -144,14 +146,15 @@ def test__one_port_on_different_addresses__has_a_gateway_for_each_service(tmp_pa
 @pytest.mark.parametrize(
     ("first", "second", "message"),
     [
-        ({}, {}, "B.gateway.port: A takes the rest of port 8000 already; give one of them models or a pathPrefix"),
-        ({}, {"models": "b", "pathPrefix": "/"}, "B.gateway.pathPrefix: A takes the rest"),
-        ({"models": ["a", "b"]}, {"models": "b"}, "B.gateway.models: b leads to A already"),
-        ({"pathPrefix": "/a"}, {"pathPrefix": "/a/"}, "B.gateway.pathPrefix: /a leads to A already"),
+        ({}, {}, "B.gateway.port: both A and B take the rest of port 8000; give one models"),
+        ({}, {"models": "b", "pathPrefix": "/"}, "B.gateway.pathPrefix: both A and B take the rest"),
+        ({"models": ["a", "b"]}, {"models": "b"}, "B.gateway.models: b leads to both A and B"),
+        ({"pathPrefix": "/a"}, {"pathPrefix": "/a/"}, "B.gateway.pathPrefix: /a leads to both A and B"),
         ({"host": "127.0.0.2"}, {"models": "b"}, "B listens on 127.0.0.1, but A on 127.0.0.2, and both on port 8000"),
         ({}, {"pathPrefix": "b"}, "a path that starts with /"),
         ({}, {"pathPrefix": "/b/*"}, "such as /ocr, without"),
-        ({}, {"models": "{Port}"}, "without braces"),
+        ({}, {"models": "{Port}"}, "commas or braces"),
+        ({}, {"models": "gpt-*"}, "one exact name"),
         ({}, {"models": [""]}, "B.gateway.models"),
     ],
 )
@@ -159,6 +162,19 @@ def test__ambiguous_or_invalid_route__is_one_error(tmp_path, first, second, mess
     with pytest.raises(ConfigError, match=message) as raised:
         load_shared(tmp_path, A=first, B=second)
     assert len(raised.value.faults) == 1
+
+
+def test__prefix_that_hides_the_models__is_warned_of(tmp_path):
+    (warning,) = load_shared(tmp_path, A={"models": "a"}, B={"pathPrefix": "/v1"}).warnings
+    assert "takes all requests of OpenAI's clients" in warning
+
+
+def test__added_service__has_its_queue_during_the_trial__and_the_plan_names_its_routes(tmp_path):
+    old = load_shared(tmp_path, A={"models": ["a", "b"]}, C={}).spec
+    new = load_shared(tmp_path, A={"models": "a"}, B={"models": "b", "pathPrefix": "/b"}).spec
+    assert merge(new, ConfigurationChange(number=2, previous_spec=old)).queued_services == ("A", "B", "C")
+    (action,) = (each for each in plan_change(old, None, new, {}).plan.actions if each.subject == "gateway-8000/1")
+    assert action.detail == "routes of A: a, b -> a; routes of C: the rest -> not set; routes of B: not set -> b, /b"
 
 
 def test__parsers__are_needed_only_for_models(tmp_path, monkeypatch):

@@ -55,6 +55,7 @@ BODIES = {
     "as curl types it": (b'\r\n {"model":"org\\/big:7b"}\n', "Content-Type: application/x-www-form-urlencoded"),
     "behind others": (b'{"a": [{"model": "speech"}], "model": "speech", "model": "chat"}',),
     "byte order mark": (codecs.BOM_UTF8 + CHAT, JSON),
+    "cut emoji and NaN": (b'{"input": "\\ud83d", "a": NaN, "model": "chat"}', JSON),
     "chunked": (CHAT, JSON, CHUNKED),
     "on disk": (b'{"image": "%b", "model": "chat"}' % LARGE[:1_000_000], JSON),
     "large": (codecs.BOM_UTF8 + b'{"image": "%b", "model": "chat"}' % LARGE, JSON, CHUNKED),

@@ -195,6 +195,22 @@ def test__gateway_that_ends__answers_its_requests__and_its_successor_gets_the_ne
 
 
 @pytest.mark.long
+def test__gateway_that_ends_during_a_stream__answers_the_next_request_on_that_connection(make_pool):
+    pool = make_pool()
+    old, idle, caller = pool.gateway, pool.send("GET /"), pool.send("GET /tokens")
+    idle.read()
+    stream = caller.read_head()
+    pool.start_gateway(port=pool.port)
+    old.terminate()
+    time.sleep(LAST_REQUESTS_S + 1)
+    pool.members[0].released.set()
+    stream.read()
+    answer = caller.send("POST /next").read()
+    assert (answer.status, answer.headers["Connection"]) == (200, "close")
+    assert (idle.socket.recv(1), old.wait()) == (b"", 0)
+
+
+@pytest.mark.long
 def test__gateway_that_ends_without_a_successor__refuses_only_the_waiting_requests(make_pool):
     pool = make_pool()
     (running,), waiting = pool.fill(), pool.send("POST /waiting")

@@ -444,9 +444,9 @@ def test__pool__is_added_to_a_file_of_any_style(text: str, encoding: str, newlin
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ("--service a", "has A; to add another pool, give that a new name with --service"),
+        ("--service a", "has A; give a further pool another --service"),
         ("--service C", "A takes all of port 8000; to add a pool, pass --model, --prefix or another --port"),
-        ("--service C --model b", "C.gateway.models: b leads to B already"),
+        ("--service C --model b", "b leads to both B and C on port 8000"),
     ],
 )
 def test__pool_that_does_not_fit_the_file__changes_nothing(options: str, message: str) -> None:
