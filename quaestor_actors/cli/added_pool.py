@@ -56,9 +56,8 @@ def _choose_address(starter: InitialConfig, gateways: list[GatewaySpec]) -> Init
     ports = {each.port for each in gateways}
     port = starter.port or (ports.pop() if len(ports) == 1 else None)
     starter = replace(starter, port=port)
-    return replace(
-        starter, host=next((each.host for each in gateways if each.port == starter.gateway_port), starter.host)
-    )
+    hosts = (each.host for each in gateways if each.port == starter.gateway_port)
+    return replace(starter, host=next(hosts, starter.host))
 
 
 def _find_obstacle(starter: InitialConfig, loaded: LoadedClusterConfig, gateways: list[GatewaySpec]) -> str:
@@ -67,8 +66,8 @@ def _find_obstacle(starter: InitialConfig, loaded: LoadedClusterConfig, gateways
     for agent in loaded.spec.agents:
         if agent.agent_type.lower() == starter.agent.lower() or starter.services[0] in agent.service_names:
             return f"has {agent.agent_type}; give a further pool another --service (--force drops all agents)"
-    if starter.pool == "http" and not starter.has_route:
-        for each in (each for each in gateways if each.port == starter.gateway_port and not each.has_route):
+    for each in gateways if starter.pool == "http" and not starter.has_route else ():
+        if each.port == starter.gateway_port and not each.has_route:
             return f"{each.name} takes all of port {each.port}; to add a pool, pass --model, --prefix or another --port"
     return ""
 
@@ -87,9 +86,7 @@ def _replace(file: Path, content: bytes) -> None:
         old = file.stat()
         # A rename would also replace a file that is protected.
         file.open("r+b").close()
-        owner = (old.st_uid, old.st_gid)
-        write_temporary_replacement(file, content, mode=stat.S_IMODE(old.st_mode), owner=owner, is_synced=True).replace(
-            file
-        )
+        mode, owner = stat.S_IMODE(old.st_mode), (old.st_uid, old.st_gid)
+        write_temporary_replacement(file, content, mode=mode, owner=owner, is_synced=True).replace(file)
     except OSError as error:
         raise OperationError(f"cannot write {file}: {error.strerror}") from error

@@ -142,7 +142,7 @@ class _Form:
         self._is_model, self._parts = False, 0
 
     def end_header(self) -> None:
-        if self.name.lower() == b"content-disposition":
+        if b"model" in self.value and self.name.lower() == b"content-disposition":
             _, options = parse_options_header(bytes(self.value))
             # A file of that name is the input of a converter. But `requests` names a file for each of its `files`.
             self._is_model = options.get(b"name") == b"model" and options.get(b"filename") in {None, b"", b"model"}

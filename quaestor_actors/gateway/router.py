@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from http import HTTPStatus
-from importlib import import_module
 from urllib.parse import unquote
 
 from aiohttp import hdrs
@@ -26,7 +25,9 @@ class Router:
         """The requests whose bodies are received or parsed."""
         if routes.models:
             # An installation that was upgraded from 0.5.0 may lack the parsers.
-            self._find_model = import_module("quaestor_actors.gateway.body_model").find_model
+            from quaestor_actors.gateway.body_model import find_model  # noqa: PLC0415
+
+            self._find_model = find_model
 
     async def route(self, exchange: Exchange, has_room: Callable[[], bool]) -> GatewaySpec | None:
         """Return None if the request has its answer. `has_room` tells whether one more request may be searched."""

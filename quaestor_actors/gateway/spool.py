@@ -13,6 +13,7 @@ import math
 import os
 import tempfile
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from time import monotonic
 from typing import IO
 
@@ -24,7 +25,10 @@ MEMORY_BYTES = 8_000_000
 SPARE_DISK_BYTES, SPARE_DISK_SHARE = 1_000_000_000, 0.05
 """The lesser of these stays free for other programs."""
 LOG_INTERVAL_S = 60.0
+QUICKLY_FREED_BYTES = 10_000_000
+"""A larger file is closed by a thread. For 1 GB, the kernel needs 0.1 s, or over 1 s while it writes that to disk."""
 
+_closing = ThreadPoolExecutor(1)
 log = logging.getLogger(__name__)
 
 
@@ -175,7 +179,9 @@ class Spool:
     def clear(self) -> None:
         self.is_whole &= not self.size
         self._count(-1)
-        if self.file is not None:
+        if self.file is not None and self._file_bytes > QUICKLY_FREED_BYTES:
+            _closing.submit(self.file.close)
+        elif self.file is not None:
             self.file.close()
         self._memory, self.file, self._file_bytes, self._last_piece, self._position = bytearray(), None, 0, b"", 0
         self._has_room.set()
