@@ -48,6 +48,7 @@ def test__without_members__the_daemon_ends_and_the_next_member_starts_another(gr
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__the_daemon_ends_while_others_start_it__each_start_leaves_one_that_can_be_reached(groups: Groups) -> None:
     for _ in range(5):
         assert groups.start_daemon("--etcd").returncode == 0

@@ -103,6 +103,7 @@ def test__the_cluster_switches_its_etcd_to_tls__the_leader_goes_on_in_it(
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__the_cluster_gets_hosts_and_then_another_cookie__messages_work(groups: Groups, tmp_path: Path) -> None:
     hosts = tuple(HostSpec(name=f"a{number}", address=f"127.0.0.{number}") for number in (1, 2))
     with run_etcd(tmp_path) as etcd, run_groups(tmp_path / "other") as others:

@@ -47,6 +47,7 @@ def ports() -> list[int]:
 
 
 @pytest.mark.long
+@pytest.mark.before_release
 def test__hosts_with_ipv6_addresses__find_together(three: list[Groups], cookie: Path) -> None:
     hosts = [f"[::1]:{port}" for port in ports()]
     members = [
