@@ -23,7 +23,7 @@ from quaestor_actors.config.keys.sections import ConfigSection
 from quaestor_actors.config.keys.value_rules import find_name_error
 from quaestor_actors.config.yaml.nodes import find_value
 from quaestor_actors.config.yaml.report import ConfigReport
-from quaestor_actors.core.gateway import COMMAND, GatewaySpec, name_shared_gateway
+from quaestor_actors.core.gateway import COMMAND, GatewaySpec, has_routes, name_shared_gateway
 from quaestor_actors.core.gateway_routes import REST, list_routes
 from quaestor_actors.core.keys.agent import AgentKeys
 from quaestor_actors.core.location import join_address
@@ -105,7 +105,7 @@ def build_gateways(
         ports.setdefault(spec.port, {})[spec] = section
     for sections in (each for port in ports.values() for each in _group_by_gateway(port, report)):
         first, section = next(iter(sections.items()))
-        is_routed = any(each.has_route for each in sections)
+        is_routed = has_routes(sections)
         agent_type = name_shared_gateway(first.port) if is_routed else f"{first.name.replace('/', '-')}-gateway"
         if problem := _explain_name(agent_type, agents):
             report.add_error(section.place, f"would be the agent {agent_type}, but {problem}")
@@ -142,7 +142,7 @@ def _group_by_gateway(
 ) -> list[Mapping[GatewaySpec, ConfigSection[GatewayKeys]]]:
     """The services of a port have one gateway, unless they have no routes and listen on different addresses."""
     hosts = combinations((each.host for each in sections), 2)
-    if not any(each.has_route for each in sections) and not any(may_share_interface(*two) for two in hosts):
+    if not has_routes(sections) and not any(may_share_interface(*two) for two in hosts):
         return [{spec: section} for spec, section in sections.items()]
     first, owners = next(iter(sections)), dict[tuple[str, str], GatewaySpec]()
     for spec, section in sections.items():
@@ -197,7 +197,7 @@ def _build_section(specs: Sequence[GatewaySpec], gateway: ConfigSection[GatewayK
         # Beside its successor, it still serves the requests that wait.
         max_shutdown_time_seconds=max(each.max_wait_s + (each.max_call_s or 0) for each in specs) + LAST_ANSWER_S,
         # Its other processes search the bodies of those requests.
-        stop_signal_target=StopSignalTarget.MAIN if any(each.has_route for each in specs) else StopSignalTarget.GROUP,
+        stop_signal_target=StopSignalTarget.MAIN if has_routes(specs) else StopSignalTarget.GROUP,
     )
     port = gateway.entries["port"]
     node = port.value_node

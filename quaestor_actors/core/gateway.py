@@ -65,6 +65,11 @@ def read_gateway(arguments: str) -> list[GatewaySpec]:
     return [records.loads(GatewaySpec, each) for each in settings]
 
 
+def has_routes(specs: Iterable[GatewaySpec]) -> bool:
+    """Return whether the services of a port have any. Without one, its gateway is as in 0.5.0."""
+    return any(each.has_route for each in specs)
+
+
 def name_shared_gateway(port: int) -> str:
     """Return the agent of a port with routes. Its name stays while services come and go."""
     return f"gateway-{port}"

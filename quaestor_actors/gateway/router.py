@@ -25,7 +25,7 @@ class Router:
         """The requests whose bodies are received or parsed."""
         if routes.models:
             # An installation that was upgraded from 0.5.0 may lack the parsers.
-            from quaestor_actors.gateway.body_model import find_model  # noqa: PLC0415
+            from quaestor_actors.gateway.body_model import find_model  # noqa: PLC0415 - as above
 
             self._find_model = find_model
 

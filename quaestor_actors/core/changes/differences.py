@@ -42,7 +42,6 @@ from quaestor_actors.core.spec import (
     StopSpec,
     StoreSpec,
 )
-from quaestor_actors.util import records
 from quaestor_actors.util.data_classes import dataclass
 
 PlainValue = str | int | float | tuple[str | int, ...] | None
@@ -189,14 +188,15 @@ def diff_specs(
 
 
 def diff_routes(old: Sequence[GatewaySpec], new: Sequence[GatewaySpec]) -> Iterator[ValueChange]:
-    """Yield the changes in the services of a shared port: in their routes, or else in their other settings."""
+    """Yield the changes in the services of a shared port: in their routes, and in their other settings."""
     before, after = ({each.name: each for each in specs} for specs in (old, new))
     for name in before | after:
         first, second = before.get(name), after.get(name)
         if _describe_routes(first) != _describe_routes(second):
             yield f"routes of {name}", _describe_routes(first), _describe_routes(second)
-        elif first != second:
-            yield f"gateway of {name}", records.dumps(first), records.dumps(second)
+        if first is not None and second is not None:
+            for key in (each.name for each in fields(second) if each.name not in {"models", "path_prefix"}):
+                yield from _diff_values(f"gateway of {name}.{key}", getattr(first, key), getattr(second, key))
 
 
 def _describe_routes(spec: GatewaySpec | None) -> str | None:

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from quaestor_actors.core.changes.host_list import list_interim_hosts
 from quaestor_actors.core.changes.verdict import ConfigurationChange
+from quaestor_actors.core.gateway import has_routes, read_gateway
 from quaestor_actors.core.shared_agents import list_unshared_agents
 from quaestor_actors.core.spec import AgentSpec, BalancerSpec, ClusterSpec
 
@@ -38,7 +39,7 @@ def merge(new: ClusterSpec, change: ConfigurationChange | None) -> ClusterSpec:
         agents=tuple(filter(None, agents)),
         actors=tuple(actors.values()),
         static_agents=tuple(index_agents((*new.static_agents, *old.static_agents)).values()),
-        balancer=_merge_balancer(old.balancer, new.balancer),
+        balancer=_merge_balancer(old.balancer, new.balancer, after.values()),
         stores=new.stores or old.stores,
         metrics=old.metrics or new.metrics,
         api=old.api or new.api,
@@ -86,14 +87,18 @@ def _merge_agent(old: AgentSpec | None, new: AgentSpec | None) -> AgentSpec | No
     )
 
 
-def _merge_balancer(old: BalancerSpec | None, new: BalancerSpec | None) -> BalancerSpec | None:
+def _merge_balancer(
+    old: BalancerSpec | None, new: BalancerSpec | None, changed: Iterable[AgentSpec]
+) -> BalancerSpec | None:
     """Keep the old balancer, unless new members may need the new one to serve, or to be offered."""
     if old is None or new is None:
         return old or new
     is_added = new.dns not in {None, old.dns} or new.xds not in {None, old.xds}
     if is_added or (old.certificate, old.ca_certificate_file) != (new.certificate, new.ca_certificate_file):
         return new
-    # A gateway on trial has the requests of its new services already, perhaps for a model that another has served.
-    known = {each.name for each in old.services}
-    added = [each for each in new.services if each.is_http and each.name not in known]
+    # A shared port on trial has the requests of its new services already, perhaps for a model that another has served.
+    ports = (read_gateway(agent.arguments) for agent in changed)
+    routed = {each.name for specs in ports if has_routes(specs) for each in specs}
+    names = routed - {each.name for each in old.services}
+    added = [each for each in new.services if each.name in names]
     return replace(old, services=tuple(sorted((*old.services, *added), key=lambda each: each.name))) if added else old

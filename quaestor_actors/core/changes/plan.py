@@ -17,7 +17,7 @@ from quaestor_actors.core.changes.differences import (
 )
 from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
 from quaestor_actors.core.etcd.agent import find_etcd_agent
-from quaestor_actors.core.gateway import read_gateway
+from quaestor_actors.core.gateway import has_routes, read_gateway
 from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.location import ClientTls
@@ -240,9 +240,9 @@ def _plan_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     )
     launch_fields = LAUNCH_SPEC_FIELD_NAMES | ({"probe"} if old_socket != new_socket else set())
     ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=launch_fields - {"ports"})
-    if any(each.has_route for each in read_gateway(new.arguments)):
+    if has_routes(services := read_gateway(new.arguments)):
         others = diff_specs(old, new, only=launch_fields - {"ports", "arguments"})
-        started_with = (*diff_routes(read_gateway(old.arguments), read_gateway(new.arguments)), *others)
+        started_with = (*diff_routes(read_gateway(old.arguments), services), *others)
     settings = diff_specs(old, new, without=launch_fields | {"process_count"})
     replaced = [
         _build_action(

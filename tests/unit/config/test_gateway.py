@@ -177,6 +177,18 @@ def test__added_service__has_its_queue_during_the_trial__and_the_plan_names_its_
     assert action.detail == "routes of A: a, b -> a; routes of C: the rest -> not set; routes of B: not set -> b, /b"
 
 
+def test__added_service_on_a_port_of_its_own__gets_its_queue_at_the_commit(tmp_path):
+    old, new = load_shared(tmp_path, A={}).spec, load_shared(tmp_path, A={}, B={"port": 8001}).spec
+    assert merge(new, ConfigurationChange(number=2, previous_spec=old)).balancer == old.balancer
+
+
+def test__plan__names_a_setting_that_changes_together_with_a_route(tmp_path):
+    old = load_shared(tmp_path, A={"models": "a"}).spec
+    new = load_shared(tmp_path, A={"models": "b", "callerHeader": "X-User"}).spec
+    (action,) = plan_change(old, None, new, {}).plan.actions
+    assert action.detail == "routes of A: a -> b; gateway of A.caller_header: not set -> X-User"
+
+
 def test__parsers__are_needed_only_for_models(tmp_path, monkeypatch):
     def find(package):
         if package == "msgspec":

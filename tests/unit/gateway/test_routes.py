@@ -184,7 +184,7 @@ def test__body_without_room_on_disk__cannot_be_searched(make_pool):
 
 
 @pytest.mark.long
-def test__large_document__is_parsed_beside_the_other_requests(make_pool):
+def test__large_document__is_parsed_beside_the_other_requests__and_a_killed_parser_costs_only_it(make_pool):
     pool = make_pool(routes={"Chat": {"models": ("chat",)}})
     large = post(pool, b'{"a": [%b0], "model": "chat"}' % (b"0," * 20_000_000))
     (parser,) = wait_until(psutil.Process(pool.gateway.pid).children, what="the parser")
@@ -194,6 +194,11 @@ def test__large_document__is_parsed_beside_the_other_requests(make_pool):
     finally:
         os.kill(parser.pid, signal.SIGCONT)
     assert large.read().status == 200
+
+    large = post(pool, b'{"a": [%b0], "model": "chat"}' % (b"0," * 20_000_000))
+    wait_until(psutil.Process(pool.gateway.pid).children, what="the next parser")[0].kill()
+    assert large.read().status == 503
+    assert post(pool, *BODIES["large"]).read().status == 200
 
 
 def test__service_without_a_queue__leaves_the_health_route_to_the_others(make_pool):

@@ -202,7 +202,7 @@ def test__gateway_that_ends_during_a_stream__answers_the_next_request_on_that_co
     stream = caller.read_head()
     pool.start_gateway(port=pool.port)
     old.terminate()
-    time.sleep(LAST_REQUESTS_S + 1)
+    time.sleep(LAST_REQUESTS_S + 1)  # The stream must outlast the first wait for last requests.
     pool.members[0].released.set()
     stream.read()
     answer = caller.send("POST /next").read()

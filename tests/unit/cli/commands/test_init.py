@@ -404,8 +404,8 @@ def test__further_pools__join_the_gateway__and_leave_the_file_as_it_was() -> Non
     written(quaestor("init", "--pool", "grpc", "--service", "G", "server", "{Port}"))
     assert list_routes(written(add_pool("--service", "D", "--port", "9001"))) == [
         ("A", "0.0.0.0", 9000, (), None, False),  # noqa: S104 - nothing listens
-        ("B", "0.0.0.0", 9000, ("org/b:7b", "1.5"), None, False),  # noqa: S104
-        ("C", "0.0.0.0", 9000, (), "/c", True),  # noqa: S104
+        ("B", "0.0.0.0", 9000, ("org/b:7b", "1.5"), None, False),  # noqa: S104 - as above
+        ("C", "0.0.0.0", 9000, (), "/c", True),  # noqa: S104 - as above
         ("D", "127.0.0.1", 9001, (), None, False),
     ]
     agents, _, balancer = before.partition("\nloadBalancerConfig:")
