@@ -8,7 +8,7 @@ from quaestor_actors.actors.messages.view import AgentView
 from quaestor_actors.core.balancing.service_health import Cause, Trouble
 from quaestor_actors.core.balancing.tally import Row, add_rows
 from quaestor_actors.core.location import QueueLength
-from quaestor_actors.core.service_report import Holder, ServiceReport, read_trouble
+from quaestor_actors.core.service_report import Holder, ServiceReport, StoredCounts, read_trouble
 from quaestor_actors.util.data_classes import dataclass
 
 
@@ -27,6 +27,8 @@ class ServiceView:
     longest_wait_s: float | None = None
     queue_host: str | None = None
     """The one that has its queue, if several share that."""
+    stored: StoredCounts | None = None
+    """Those of all hosts that answer. None if no gateway stores requests."""
     totals: Row = Row()
     recent: Row = Row()
     trouble: Trouble | None = None
@@ -82,6 +84,7 @@ def _merge(
     # A balancer without the queue's clients knows only that the members have calls.
     known = {address for address, _, _, seconds, _ in holders if seconds is not None}
     unknown = dict.fromkeys(each for each in holders if each[0] not in known)
+    stored = [each["stored"] for each in reports if "stored" in each]
     return ServiceView(
         service=service,
         agents=agents,
@@ -91,6 +94,7 @@ def _merge(
         waiting=sum(waiting for _, waiting, _ in queues) if queues else None,
         longest_wait_s=max((wait_s for _, _, wait_s in queues), default=None),
         queue_host=next((each["host"] for each in reports if each.get("is_holder")), None),
+        stored={name: sum(each.get(name, 0) for each in stored) for name in stored[0]} if stored else None,
         totals=add_rows(Row(each["totals"]) for each in counting),
         recent=add_rows(Row(each["recent"]) for each in counting),
         trouble=min(troubles, key=lambda each: (each.cause is Cause.BAD_INPUT, each.since), default=None),

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
+from concurrent.futures import Future
 from contextlib import closing
 from types import TracebackType
 from typing import NamedTuple
@@ -20,9 +21,12 @@ from quaestor_actors.client.retries import REDISCOVERY_DELAY_S, CallTries
 from quaestor_actors.client.routing import BaseRouter, Waits
 from quaestor_actors.client.service_watch import Watches, WatchState
 from quaestor_actors.client.ticket import Ticket
-from quaestor_actors.client.waiting import Wait, block, wait_for_future, wait_on_loop
+from quaestor_actors.client.waiting import Wait, Wake, block, wait_for_future, wait_on_loop
 from quaestor_actors.core.balancing.call_result import ANSWERS, End
+from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 from quaestor_actors.util.recent_durations import WINDOW_CALLS
+
+PLACE_TIMEOUT_S = 0.25
 
 _NO_QUEUE = "the service has none; check its name, and set `queue: true` for it in loadBalancerConfig.services"
 
@@ -85,6 +89,34 @@ class Lender(BaseRouter):
         with self.watch.lock:
             self.watch.slots.report(tries, end)
             self.watch.slots.link.start()
+
+    def line_up(self, tries: CallTries, wake: Wake, *, is_background: bool) -> None:
+        """Let a stored call wait without a task, which would double its memory. After `wake`, call `lend_on_loop`."""
+        self._watches.loop, slots = asyncio.get_running_loop(), self.watch.slots
+        slots.call_when_answered(slots.enter(tries, avoided=(), is_background=is_background), wake)
+
+    def withdraw(self, tries: CallTries, end: End = End.WITHDRAWN, *, is_repeated: bool) -> None:
+        """End the wait of a stored call, if it still waits. With `is_repeated`, it is counted when it comes again."""
+        if (ticket := self.watch.slots.tickets.get(tries.ticket_number)) is not None and ticket.used_at is None:
+            self.watch.slots.leave(ticket, end, is_repeated=is_repeated)
+        tries.is_uncounted = False
+
+    async def find_place(self, tries: CallTries) -> int:
+        """Return 1 for the call that is next. If the balancer does not tell, only this lender's calls count."""
+        slots = self.watch.slots
+        with self.watch.lock:
+            if (ticket := slots.tickets.get(tries.ticket_number)) is None or not ticket.is_waiting:
+                return 1
+            own_place, place = slots.count_place(ticket), ticket.next_place or Future()
+            if not slots.link.is_heard:
+                return own_place
+            ticket.next_place = place
+            slots.link.send(SlotRequest(place_of=ticket.number))
+        await wait_on_loop(Wait(PLACE_TIMEOUT_S, lambda wake: place.add_done_callback(lambda _: wake())))
+        if not place.done():
+            # Otherwise each further question would add a callback.
+            ticket.next_place = None
+        return place.result() if place.done() else own_place
 
     def estimate_wait_s(self) -> float:
         """Return how long a new call would wait, by this lender's calls. The oldest also shows those of others."""

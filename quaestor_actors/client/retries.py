@@ -102,6 +102,8 @@ class CallTries:
         """The digest by which a queue knows the repeats of a request."""
         self.limits_work = limits_work
         """False if the deadline ends only the wait for a slot."""
+        self.is_stored = False
+        """Whether a gateway has the call on its disk."""
         self.patience_s = self.left_s = 0.0
         """How long a gateway's caller says that it waits, and the age at which it has left unanswered; or 0."""
         self.sent, self.worked_s, self.last_address = 0, 0.0, ""

@@ -75,6 +75,7 @@ def _describe_call(tries: CallTries, worked_s: float, now: float) -> SlotRequest
         method=tries.method,
         size=tries.size,
         tries=tries.sent,
+        is_stored=tries.is_stored,
         waited_ms=_to_ms(now - tries.began_at),
         worked_ms=_to_ms(worked_s),
     )

@@ -273,6 +273,7 @@ def _read_balancer(
         spec,
         agents,
         own_address=None if context.hosts.own_host is None else context.hosts.own_host.address,
+        addresses={each.name: each.address for each in context.hosts.specs},
         ca_file=context.ca_file,
         directory=context.directory,
         report=context.report,

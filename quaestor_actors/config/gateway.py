@@ -26,7 +26,7 @@ from quaestor_actors.config.yaml.report import ConfigReport
 from quaestor_actors.core.gateway import COMMAND, GatewaySpec, has_routes, name_shared_gateway
 from quaestor_actors.core.gateway_routes import REST, list_routes
 from quaestor_actors.core.keys.agent import AgentKeys
-from quaestor_actors.core.location import join_address
+from quaestor_actors.core.location import is_loopback, join_address
 from quaestor_actors.core.probe import AUTO_PATH, HEALTH_PATHS, ProbeKind
 from quaestor_actors.core.spec import StopSignalTarget
 from quaestor_actors.util import records
@@ -54,13 +54,18 @@ def build_gateways(
     agents: Sequence[AgentSection],
     *,
     own_address: str | None,
+    addresses: Mapping[str, str],
     ca_file: str | None,
     directory: Path,
     report: ConfigReport,
 ) -> Iterator[AgentSection]:
-    """Each runs on the hosts that have a balancer. `own_address` is that of this host, if the cluster has several."""
+    """Each runs on the hosts that have a balancer.
+
+    If the cluster has several hosts, `own_address` is that of this one, and `addresses` are those of all, by name.
+    """
     beside = next(each for each in agents if each.is_builtin_balancer)
     host = (own_address or "localhost") if is_wildcard(balancer.host_name) else balancer.host_name
+    with_balancer = [at for name, at in addresses.items() if not beside.hosts or name in beside.hosts]
     ports: dict[int, dict[GatewaySpec, ConfigSection[GatewayKeys]]] = {}
     for name, section in gateways.items():
         scope, service = name.split("/", 1) if "/" in name else ("", name)
@@ -102,6 +107,7 @@ def build_gateways(
             balancer_tls=balancer.own_client_tls,
             member_tls=next(files, None),
         )
+        spec = _add_storing(spec, section, balancer, own_address, with_balancer, report)
         ports.setdefault(spec.port, {})[spec] = section
     for sections in (each for port in ports.values() for each in _group_by_gateway(port, report)):
         first, section = next(iter(sections.items()))
@@ -135,6 +141,28 @@ def refuse_gateways(config: KeyEntry, report: ConfigReport) -> None:
     """For the `loadBalancerConfig` of a cluster without a balancer, which is not read otherwise."""
     if find_gateways(config.value_node):
         report.add_error(config.key_place, "a gateway needs the balancer; add `LoadBalancer: {}` to the agents")
+
+
+def _add_storing(
+    spec: GatewaySpec,
+    section: ConfigSection[GatewayKeys],
+    balancer: BalancerSpec,
+    own_address: str | None,
+    addresses: Sequence[str],
+    report: ConfigReport,
+) -> GatewaySpec:
+    """Add what only a gateway with `async` needs, so that no other is replaced when that changes."""
+    if not spec.is_async:
+        for key in sorted(section.entries.keys() & {"keepSeconds", "maxStoredMegabytes"}):
+            report.warn(section.locate_key(key), "has no effect without `async: true`")
+        return spec
+    others = sorted(join_address(each, balancer.port) for each in addresses if each != own_address)
+    if others and is_loopback(balancer.host_name) and balancer.host_name != own_address:
+        text = f"other hosts ask for stored requests at the balancer, but that listens on {balancer.host_name}"
+        report.add_error(section.locate_key("async"), f"{text}; remove its hostName")
+    return replace(
+        spec, max_waiting_calls=balancer.find_service(spec.name).max_waiting_calls, other_balancers=tuple(others)
+    )
 
 
 def _group_by_gateway(

@@ -49,6 +49,13 @@ class GatewaySpec:
     path_prefix: str | None = None
     """It has no slash at its end."""
     strips_prefix: bool = False
+    is_async: bool = False
+    """Whether it stores the requests that ask for that. The other fields matter only then."""
+    keep_s: float = 86_400.0
+    max_stored_bytes: int = 10_000_000_000
+    max_waiting_calls: int = 1_000
+    other_balancers: tuple[str, ...] = ()
+    """The addresses of those of the other hosts."""
 
     @property
     def name(self) -> str:
@@ -96,9 +103,12 @@ class Sign(StrEnum):
     WEB_SOCKET = "has refused a WebSocket"
     SESSION = "has got 404 from one member for an id that another has given out"
     NO_ROOM = "has found no room on disk"
+    STORE_FULL = "has found no room for stored requests"
 
     @property
     def remedy(self) -> str:
+        if self is Sign.STORE_FULL:
+            return "let clients DELETE the responses that they have, or make room; the gateway's log has the cause"
         if self is Sign.NO_ROOM:
             return "slow clients hold members meanwhile; the gateway's log has the directory and the cause"
         return (

@@ -12,6 +12,9 @@ Holder = tuple[str, str, str, float | None, bool]
 
 The seconds are None if only the member knows of the call.
 """
+StoredCounts = dict[str, int]
+"""The stored requests of a host by their state, and under `STORED_BYTES` their size."""
+STORED_BYTES = "bytes"
 
 
 class ServiceReport(TypedDict):
@@ -35,6 +38,8 @@ class ServiceReport(TypedDict):
     """In the place of `trouble` for a cause that hosts of 0.5.0 could not read."""
     is_holder: NotRequired[bool]
     """Of the balancers that share the service's queue, this one has it."""
+    stored: NotRequired[StoredCounts]
+    """Those of the balancer's host, if its gateway stores requests."""
     holders: tuple[Holder, ...]
     """Only on request, like the next."""
     history: bytes

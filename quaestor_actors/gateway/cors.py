@@ -9,17 +9,29 @@ from __future__ import annotations
 
 from http import HTTPStatus
 from time import monotonic
+from typing import Protocol
 
 from aiohttp import hdrs, web
-from multidict import CIMultiDict
+from multidict import CIMultiDict, MultiMapping
 
-from quaestor_actors.gateway.headers import NAME
+from quaestor_actors.gateway.headers import IDEMPOTENCY_KEY, NAME, PREFER
 
 MAX_PROMISES = 1_000
 PROMISE_S = 600.0
 
-_EXPOSED = "Retry-After, Server-Timing, X-Request-ID, Quaestor-Pool"
+_EXPOSED = "Retry-After, Server-Timing, X-Request-ID, Quaestor-Pool, Location, Preference-Applied"
 _ALWAYS_ALLOWED = {"get", "head", "post"}
+
+OF_STORED_REQUESTS = f"{PREFER}, {IDEMPOTENCY_KEY}"
+"""With `async`, these headers are for the gateway. An unchanged server would not allow them."""
+
+
+class Request(Protocol):
+    @property
+    def method(self) -> str: ...
+
+    @property
+    def headers(self) -> MultiMapping[str]: ...
 
 
 def is_preflight(request: web.BaseRequest) -> bool:
@@ -38,7 +50,21 @@ def let_read(request: web.BaseRequest) -> dict[str, str]:
     }
 
 
-def build_preflight(request: web.BaseRequest, asked_headers: str) -> CIMultiDict[str]:
+def allow(preflight: web.BaseRequest, *, max_age_s: int) -> web.Response:
+    fields = let_read(preflight) | {
+        hdrs.SERVER: NAME,
+        hdrs.ACCESS_CONTROL_ALLOW_METHODS: preflight.headers[hdrs.ACCESS_CONTROL_REQUEST_METHOD],
+        hdrs.ACCESS_CONTROL_ALLOW_HEADERS: preflight.headers.get(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, ""),
+        hdrs.ACCESS_CONTROL_MAX_AGE: str(max_age_s),
+    }
+    return web.Response(status=HTTPStatus.NO_CONTENT, headers=fields)
+
+
+def omit_those_of_stored_requests(asked_headers: str) -> str:
+    return ",".join(sorted(_split(asked_headers) - _split(OF_STORED_REQUESTS)))
+
+
+def build_preflight(request: Request, asked_headers: str) -> CIMultiDict[str]:
     """Return the headers of the preflight that a browser has sent before a request."""
     fields = CIMultiDict({name: request.headers[name] for name in (hdrs.HOST, hdrs.ORIGIN) if name in request.headers})
     fields[hdrs.ACCESS_CONTROL_REQUEST_METHOD] = request.method
@@ -47,7 +73,7 @@ def build_preflight(request: web.BaseRequest, asked_headers: str) -> CIMultiDict
     return fields
 
 
-def allows(answer: CIMultiDict[str], request: web.BaseRequest, asked_headers: str) -> bool:
+def allows(answer: CIMultiDict[str], request: Request, asked_headers: str) -> bool:
     """Judge the headers of a successful answer to a preflight, as the Fetch standard does."""
     has_cookie = hdrs.COOKIE in request.headers
     if has_cookie and answer.get(hdrs.ACCESS_CONTROL_ALLOW_CREDENTIALS) != "true":
@@ -79,13 +105,7 @@ class Promises:
         if len(asked) > MAX_PROMISES or (key not in self._asked and len(self._asked) >= MAX_PROMISES):
             return None
         self._asked[key] = asked, now + PROMISE_S
-        fields = let_read(preflight) | {
-            hdrs.SERVER: NAME,
-            hdrs.ACCESS_CONTROL_ALLOW_METHODS: method,
-            hdrs.ACCESS_CONTROL_ALLOW_HEADERS: names,
-            hdrs.ACCESS_CONTROL_MAX_AGE: "0",
-        }
-        return web.Response(status=HTTPStatus.NO_CONTENT, headers=fields)
+        return allow(preflight, max_age_s=0)
 
     def find(self, request: web.BaseRequest) -> str | None:
         """Return the headers to ask a member for, if a request may have come by a promise."""

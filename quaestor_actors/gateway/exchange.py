@@ -8,16 +8,19 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Callable, Iterator
+from abc import ABC, abstractmethod
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import asdict
 from http import HTTPStatus
 from time import monotonic
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from aiohttp import hdrs, web
+from multidict import CIMultiDict, MultiMapping
 
 from quaestor_actors.adapters.connections.tls import load_client_context
+from quaestor_actors.client.routing import BACKGROUND
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.core.gateway import GatewaySpec, Sign
 from quaestor_actors.core.gateway_routes import strip_prefix
@@ -27,8 +30,11 @@ from quaestor_actors.gateway.member_connection import BUFFER_BYTES, MemberConnec
 from quaestor_actors.gateway.refusals import Refusal, refuse_at_stop
 from quaestor_actors.gateway.signs import Signs
 from quaestor_actors.gateway.spool import Room, Spool
+from quaestor_actors.gateway.upload import Upload
 from quaestor_actors.util.printable import make_printable
 
+LOCATION_PREFIX = "/_quaestor/requests/"
+"""That of the locations of stored requests."""
 MAX_ANSWER_FILE_BYTES = 1_000_000_000
 """An endless stream must not take the room of all other requests."""
 HAND_OVER_TURNS = 4
@@ -55,22 +61,26 @@ class Shared(NamedTuple):
     """What the log adds to the name of a request, to tell the services of a port apart."""
 
 
-class Exchange:
-    def __init__(self, request: web.BaseRequest, shared: Shared) -> None:
-        self.request, self.shared, self.began_at = request, shared, monotonic()
-        # A target in absolute form names a host, which must not count.
-        self.target = request.raw_path if request.raw_path[:1] in "/*" else request.rel_url.raw_path_qs or "/"
-        self.caller, self._stripped_prefix = "", ""
-        self.id = make_printable(headers.name_request(request))
-        self.has_caller = True
+class Body(Protocol):
+    @property
+    def fault(self) -> Refusal | None: ...
+
+    @property
+    def can_repeat(self) -> bool: ...
+
+    def open(self, *, may_repeat: bool) -> bytes | AsyncIterator[bytes]: ...
+
+
+class BaseExchange(ABC):
+    """The member's side of an exchange. The caller is at the end of a connection, or else has left a stored request."""
+
+    upload: Body
+
+    def __init__(self, shared: Shared, method: str, fields: MultiMapping[str], target: str, request_id: str) -> None:
+        self.shared, self.method, self.headers, self.target, self.id = shared, method, fields, target, request_id
+        self.caller, self.has_caller = "", True
         self.on_trouble: Callable[[], object] = lambda: None
         """Hears that the caller has left, or that its body will never be complete."""
-        self.measure: Callable[[], tuple[float, float]] = lambda: (0.0, monotonic() - self.began_at)
-        """Returns the seconds of the request's wait, and those of its work."""
-        self.upload = upload.Upload(request, shared.room, lambda: self.on_trouble())  # noqa: PLW0108 - it changes
-        self.response: web.StreamResponse | None = None
-        self._answer: Spool | None = None
-        self._delivery: asyncio.Task[None] | None = None
 
     @property
     def path(self) -> str:
@@ -78,16 +88,107 @@ class Exchange:
 
     @property
     def name(self) -> str:
-        return make_printable(f"{self.request.method} {self.path}")
+        """It lacks the secret of a location, also of one to which a caller has added a prefix."""
+        return make_printable(f"{self.method} {''.join(self.path.partition(LOCATION_PREFIX)[:2])}")
+
+    @property
+    @abstractmethod
+    def has_response(self) -> bool: ...
+
+    @property
+    @abstractmethod
+    def waited_s(self) -> float:
+        """For how long members have waited for the caller to send or to read."""
+
+    @property
+    @abstractmethod
+    def is_behind(self) -> bool:
+        """Whether the member waits for the caller to read."""
+
+    @abstractmethod
+    def find_promise(self) -> str | None:
+        """Return the headers to ask a member for, if the request may have come by a promise."""
+
+    @abstractmethod
+    def build_fields(self) -> CIMultiDict[str]:
+        """Return the headers that a member gets."""
+
+    @abstractmethod
+    async def relay(self, member: MemberConnection, on_piece: Callable[[], None] = lambda: None) -> None:
+        """Take an answer whose head has come. After an exception, call `refuse`."""
+
+    @abstractmethod
+    def refuse(self, refusal: Refusal) -> None: ...
+
+    async def send_to(self, location: ServiceLocation, *, may_repeat: bool) -> MemberConnection:
+        """Raise an `UnreachedError`, or a `Refusal` if the member does not allow the request's web page."""
+        if (asked_headers := self.find_promise()) is not None:
+            await self._check_promise(location, asked_headers)
+        member = await self._connect(self.method, location)
+        if not self.has_caller:
+            member.close()
+            raise UnreachedError("the caller has left")
+        fields = self.build_fields()
+        fields.setdefault(hdrs.HOST, location.address)
+        member.send(self.target, fields, self.upload.open(may_repeat=may_repeat))
+        return member
+
+    def leave(self) -> None:
+        """Hear that the caller is gone."""
+        if self.has_caller:
+            self.has_caller = False
+            self.on_trouble()
+
+    async def _connect(self, method: str, location: ServiceLocation) -> MemberConnection:
+        tls = self.shared.spec.member_tls
+        try:
+            context = None if tls is None else load_client_context(**asdict(tls))
+            return await MemberConnection.open(method, location, context)
+        except (OSError, OperationError) as error:
+            raise UnreachedError(f"no connection to {location.address}: {str(error) or 'timeout'}") from error
+
+    async def _check_promise(self, location: ServiceLocation, asked_headers: str) -> None:
+        with closing(await self._connect(hdrs.METH_OPTIONS, location)) as member:
+            member.send(self.target, cors.build_preflight(self, asked_headers), b"")
+            await member.read_head()
+        if member.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            raise UnreachedError(f"{location.address} has answered the preflight with 503")
+        if member.status >= HTTPStatus.MULTIPLE_CHOICES or not cors.allows(member.headers, self, asked_headers):
+            raise Refusal(HTTPStatus.FORBIDDEN, "origin_not_allowed", "the server does not allow this page's request")
+
+    def _log(self, result: str, cause: str) -> None:
+        log.warning("%s for %s from %s (id %s): %s", result, self.name + self.shared.title, self.caller, self.id, cause)
+
+
+class Exchange(BaseExchange):
+    upload: Upload
+
+    def __init__(self, request: web.BaseRequest, shared: Shared) -> None:
+        # A target in absolute form names a host, which must not count.
+        target = request.raw_path if request.raw_path[:1] in "/*" else request.rel_url.raw_path_qs or "/"
+        super().__init__(shared, request.method, request.headers, target, make_printable(headers.name_request(request)))
+        self.request, self.began_at, self._stripped_prefix = request, monotonic(), ""
+        self.measure: Callable[[], tuple[float, float]] = lambda: (0.0, monotonic() - self.began_at)
+        """Returns the seconds of the request's wait, and those of its work."""
+        self.upload = Upload(request, shared.room, lambda: self.on_trouble())  # noqa: PLW0108 - it changes
+        self.response: web.StreamResponse | None = None
+        self._answer: Spool | None = None
+        self._delivery: asyncio.Task[None] | None = None
+
+    @property
+    def is_background(self) -> bool:
+        return self.headers.get(BACKGROUND[0], "0") != "0"
+
+    @property
+    def has_response(self) -> bool:
+        return self.response is not None
 
     @property
     def waited_s(self) -> float:
-        """For how long members have waited for the caller to send or to read."""
         return self.upload.waited_s + (0.0 if self._answer is None else self._answer.writer_waits.measure_s())
 
     @property
     def is_behind(self) -> bool:
-        """Whether the member waits for the caller to read."""
         return self._answer is not None and self._answer.is_full
 
     def assign(self, shared: Shared, caller_key: bytes, *, has_prefix: bool) -> None:
@@ -126,21 +227,22 @@ class Exchange:
             raise Refusal(status, "not_supported", "Max-Forwards ends the request at this gateway")
         await self.upload.receive(self.shared.spec.max_body_bytes, self.shared.room)
 
-    async def send_to(self, location: ServiceLocation, *, may_repeat: bool) -> MemberConnection:
-        """Raise an `UnreachedError`, or a `Refusal` if the member does not allow the request's web page."""
-        if (asked_headers := self.shared.promises.find(self.request)) is not None:
-            await self._check_promise(location, asked_headers)
-        member = await self._connect(self.request.method, location)
-        if not self.has_caller:
-            member.close()
-            raise UnreachedError("the caller has left")
-        fields = headers.build_request_headers(self.request, location.address, self.id, self._stripped_prefix)
-        member.send(self.target, fields, self.upload.open(may_repeat=may_repeat))
-        return member
+    def find_promise(self) -> str | None:
+        asked = self.shared.promises.find(self.request)
+        return cors.omit_those_of_stored_requests(asked) if asked and self.shared.spec.is_async else asked
+
+    def build_fields(self) -> CIMultiDict[str]:
+        fields = headers.build_request_headers(self.request, self.id, self._stripped_prefix)
+        if self.shared.spec.is_async and cors.is_preflight(self.request):
+            asked = ",".join(fields.popall(hdrs.ACCESS_CONTROL_REQUEST_HEADERS, ()))
+            if asked := cors.omit_those_of_stored_requests(asked):
+                fields[hdrs.ACCESS_CONTROL_REQUEST_HEADERS] = asked
+        return fields
 
     async def relay(self, member: MemberConnection, on_piece: Callable[[], None] = lambda: None) -> None:
-        """Take an answer whose head has come. After an exception, call `refuse`."""
         fields = headers.build_response_headers(member.headers)
+        if self.shared.spec.is_async and cors.is_preflight(self.request):
+            fields.add(hdrs.ACCESS_CONTROL_ALLOW_HEADERS, cors.OF_STORED_REQUESTS)
         if member.is_complete and hdrs.CONTENT_LENGTH in fields:
             on_piece()
             for _ in range(HAND_OVER_TURNS):
@@ -151,12 +253,17 @@ class Exchange:
         self.answer(response := web.StreamResponse(status=member.status, reason=member.reason, headers=fields))
         spool = self._answer = Spool(self.shared.room, MAX_ANSWER_FILE_BYTES)
         spool.keeps = False
-        self._delivery = asyncio.create_task(self._deliver(response, spool))
+        self._delivery = asyncio.create_task(self._deliver(response, spool.read))
         while piece := await member.read():
             on_piece()
             if self.has_caller:
                 spool.append(piece)
                 await spool.wait_for_room()
+
+    async def send(self, response: web.StreamResponse, read: Callable[[], Awaitable[bytes]]) -> None:
+        """Answer with the pieces that `read` returns, up to an empty one."""
+        self.answer(response)
+        await self._deliver(response, read)
 
     def answer(self, response: web.StreamResponse) -> None:
         """Complete the head of any answer, and decide whether the connection stays."""
@@ -190,37 +297,17 @@ class Exchange:
         return web.Response() if self.response is None else self.response
 
     def leave(self) -> None:
-        """Hear that the caller is gone."""
-        if self.has_caller:
-            self.has_caller = False
-            self._drop_answer()
-            self.on_trouble()
+        self._drop_answer()
+        super().leave()
 
     def close(self) -> None:
         self.upload.close()
         self._drop_answer()
 
-    async def _connect(self, method: str, location: ServiceLocation) -> MemberConnection:
-        tls = self.shared.spec.member_tls
-        try:
-            context = None if tls is None else load_client_context(**asdict(tls))
-            return await MemberConnection.open(method, location, context)
-        except (OSError, OperationError) as error:
-            raise UnreachedError(f"no connection to {location.address}: {str(error) or 'timeout'}") from error
-
-    async def _check_promise(self, location: ServiceLocation, asked_headers: str) -> None:
-        with closing(await self._connect(hdrs.METH_OPTIONS, location)) as member:
-            member.send(self.target, cors.build_preflight(self.request, asked_headers), b"")
-            await member.read_head()
-        if member.status == HTTPStatus.SERVICE_UNAVAILABLE:
-            raise UnreachedError(f"{location.address} has answered the preflight with 503")
-        if member.status >= HTTPStatus.MULTIPLE_CHOICES or not cors.allows(member.headers, self.request, asked_headers):
-            raise Refusal(HTTPStatus.FORBIDDEN, "origin_not_allowed", "the server does not allow this page's request")
-
-    async def _deliver(self, response: web.StreamResponse, spool: Spool) -> None:
+    async def _deliver(self, response: web.StreamResponse, read: Callable[[], Awaitable[bytes]]) -> None:
         try:
             await response.prepare(self.request)
-            while piece := await spool.read():
+            while piece := await read():
                 await self._write(response, piece)
         except OSError as error:
             if isinstance(error, TimeoutError):
@@ -243,5 +330,5 @@ class Exchange:
             self._answer.clear()
 
     def _log(self, result: str, cause: str) -> None:
-        name, caller = self.name + self.shared.title, self.caller or headers.name_caller(self.request, None, b"")
-        log.warning("%s for %s from %s (id %s): %s", result, name, make_printable(caller), self.id, cause)
+        self.caller = self.caller or make_printable(headers.name_caller(self.request, None, b""))
+        super()._log(result, cause)

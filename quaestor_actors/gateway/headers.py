@@ -6,6 +6,7 @@ import math
 import re
 from hashlib import blake2b
 from ipaddress import ip_address
+from typing import NamedTuple
 from uuid import uuid4
 
 from aiohttp import hdrs, web
@@ -15,6 +16,8 @@ from quaestor_actors.core.location import is_loopback
 
 NAME = "quaestor"
 REQUEST_ID = "X-Request-ID"
+PREFER, RESPOND_ASYNC = "Prefer", "respond-async"
+IDEMPOTENCY_KEY = "Idempotency-Key"
 
 _PREFIX = "X-Forwarded-Prefix"
 _OF_ONE_HOP = (
@@ -30,14 +33,21 @@ _TIMEOUT_UNITS_S = {
     "Connect-Timeout-Ms": 0.001,
 }
 """The clients of OpenAI and Anthropic send those of Stainless."""
+_PREFERENCE = re.compile(r'(?:[^,"]|"[^"]*")+')
 _NUMBER = re.compile(r"[0-9]{1,9}(\.[0-9]*)?")
 
 
-def build_request_headers(
-    request: web.BaseRequest, member_address: str, request_id: str, stripped_prefix: str
-) -> CIMultiDict[str]:
+class Preferences(NamedTuple):
+    """The header `Prefer` of RFC 7240."""
+
+    wants_async: bool
+    wait_s: float
+    others: str
+    """The header without those two."""
+
+
+def build_request_headers(request: web.BaseRequest, request_id: str, stripped_prefix: str) -> CIMultiDict[str]:
     headers = _drop_those_of_one_hop(request.headers.copy())
-    headers.setdefault(hdrs.HOST, member_address)
     if not headers.get(REQUEST_ID):
         headers[REQUEST_ID] = request_id
     if request.content_length is not None:
@@ -82,6 +92,18 @@ def read_timeout_s(request: web.BaseRequest) -> float:
     return min(
         (float(text) * unit_s or math.inf for text, unit_s in given if _NUMBER.fullmatch(text)), default=math.inf
     )
+
+
+def read_preferences(request: web.BaseRequest) -> Preferences:
+    values, others = dict[str, str](), list[str]()
+    for each in _PREFERENCE.findall(",".join(request.headers.getall(PREFER, ()))):
+        name, _, value = each.partition(";")[0].partition("=")
+        if (name := name.strip().lower()) in {RESPOND_ASYNC, "wait"}:
+            values.setdefault(name, value.strip(' \t"'))
+        elif name:
+            others.append(each.strip())
+    wait_s = float(values["wait"]) if _NUMBER.fullmatch(values.get("wait", "")) else 0.0
+    return Preferences(RESPOND_ASYNC in values, wait_s, ", ".join(others))
 
 
 def name_request(request: web.BaseRequest) -> str:

@@ -17,7 +17,7 @@ from aiohttp import hdrs
 from quaestor_actors.client.lending import Lender, Loan
 from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
-from quaestor_actors.gateway.exchange import Exchange
+from quaestor_actors.gateway.exchange import BaseExchange
 from quaestor_actors.gateway.member_connection import BrokenAnswerError, MemberConnection
 from quaestor_actors.gateway.refusals import Refusal
 
@@ -40,7 +40,7 @@ TIDYING_S = 0.1
 class MemberTry:
     """Call `run`, and then `give_back` with what that has returned or raised. It may have done so itself."""
 
-    def __init__(self, exchange: Exchange, loan: Loan, lender: Lender) -> None:
+    def __init__(self, exchange: BaseExchange, loan: Loan, lender: Lender) -> None:
         self._exchange, self._spec, self._loan, self._lender = exchange, exchange.shared.spec, loan, lender
         self._has_slot = True
         self._member: MemberConnection | None = None
@@ -117,7 +117,7 @@ class MemberTry:
                 await exchange.relay(member, lambda: self._on_piece(member))
         if self._loan.ticket.overrun and member.ends_with_connection:
             raise BrokenAnswerError("it has been ended")
-        exchange.shared.signs.record_answer(exchange.request.method, exchange.target, location.address, member)
+        exchange.shared.signs.record_answer(exchange.method, exchange.target, location.address, member)
         return self._name_end(member)
 
     async def _send(self, stack: ExitStack, *, may_repeat: bool) -> MemberConnection:
@@ -172,7 +172,7 @@ class MemberTry:
     def _is_listening(self) -> bool:
         """A browser listens to events by GET, and these may be rare."""
         kind = "" if self._member is None else self._member.headers.get(hdrs.CONTENT_TYPE, "")
-        return self._exchange.request.method == hdrs.METH_GET and kind.startswith("text/event-stream")
+        return self._exchange.method == hdrs.METH_GET and kind.startswith("text/event-stream")
 
     def _spare_member(self, *, after_s: float = 0.0) -> None:
         if self._is_running and not self._timeout.expired():

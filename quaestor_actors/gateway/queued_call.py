@@ -1,4 +1,4 @@
-"""Takes a request through the queue: `run` waits for a slot, and repeats `_try_member` until a member has answered."""
+"""Takes a request through the queue: `run` waits for a slot, and repeats `try_member` until a member has answered."""
 
 from __future__ import annotations
 
@@ -13,11 +13,10 @@ from aiohttp import hdrs
 from quaestor_actors.client.errors import ClientError, QueueError
 from quaestor_actors.client.lending import Lender, Loan
 from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import BACKGROUND
 from quaestor_actors.client.service_watch import WatchState
 from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.gateway import headers
-from quaestor_actors.gateway.exchange import Exchange, UnreachedError
+from quaestor_actors.gateway.exchange import BaseExchange, Exchange, UnreachedError
 from quaestor_actors.gateway.member_connection import BrokenAnswerError
 from quaestor_actors.gateway.member_try import MemberTry
 from quaestor_actors.gateway.refusals import Refusal, refuse_at_stop, refuse_broken_answer, refuse_without_descriptor
@@ -30,53 +29,31 @@ MAX_REPEATED_BYTES = 256_000
 _IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
 
 
-class QueuedCall:
-    def __init__(self, exchange: Exchange, lender: Lender) -> None:
-        self._exchange, self._spec, self._lender = exchange, exchange.shared.spec, lender
-        is_small = (size := exchange.upload.size) is not None and size <= MAX_REPEATED_BYTES
-        self._may_repeat = is_small and exchange.request.method in _IDEMPOTENT_METHODS
+def is_safe_to_repeat(exchange: Exchange) -> bool:
+    is_small = (size := exchange.upload.size) is not None and size <= MAX_REPEATED_BYTES
+    return is_small and exchange.method in _IDEMPOTENT_METHODS
+
+
+def refuse_bad_input(error: ClientError) -> Refusal | None:
+    """Return None if the queue has ended the wait for another reason."""
+    if isinstance(error, QueueError) and error.code() is grpc.StatusCode.INVALID_ARGUMENT:
+        return Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, "bad_input", error.reason)
+    return None
+
+
+class Call[E: BaseExchange]:
+    """The tries of a request, whether or not it is stored."""
+
+    def __init__(self, exchange: E, lender: Lender, *, may_repeat: bool) -> None:
+        self._exchange, self._spec, self._lender, self._may_repeat = exchange, exchange.shared.spec, lender, may_repeat
         self._tries: CallTries | None = None
         self._try: MemberTry | None = None
-        self._task = asyncio.current_task()
-        exchange.on_trouble, exchange.measure = self._on_trouble, self._measure_wait_and_work
+        exchange.on_trouble = self._on_trouble
 
-    async def run(self, *, has_room: bool) -> None:
-        exchange, request = self._exchange, self._exchange.request
-        try:
-            if not has_room:
-                self._refuse(refuse_without_descriptor())
-                return
-            await exchange.receive()
-            patience_s = headers.read_timeout_s(request)
-            wait_s = min(self._spec.max_wait_s, patience_s + LEAVING_S)
-            self._tries = tries = self._begin(wait_s)
-            tries.patience_s, tries.input = patience_s if patience_s < math.inf else 0.0, exchange.upload.input
-            is_background = request.headers.get(BACKGROUND[0], "0") != "0"
-            while exchange.response is None and exchange.has_caller:
-                await self._try_member(await self._lender.lend_on_loop(tries, is_background=is_background), tries)
-        except ClientError as error:
-            self._refuse(self._explain_wait(error))
-        except Refusal as refusal:
-            self._refuse(refusal)
-        except asyncio.CancelledError:
-            if not exchange.has_caller:
-                raise
-            self._refuse(exchange.upload.fault or refuse_at_stop())
-
-    def stop_waiting(self) -> None:
-        """End a call that is at no member, and has no answer."""
-        if self._try is None and self._exchange.response is None and self._task is not None:
-            self._task.cancel()
-
-    def _begin(self, wait_s: float | None) -> CallTries:
-        exchange = self._exchange
-        return self._lender.begin(
-            wait_s, method=exchange.name, caller=exchange.caller, request_id=exchange.id, size=exchange.upload.size
-        )
-
-    async def _try_member(self, loan: Loan, tries: CallTries) -> None:
-        """Return with an answer, or without one if the request should go to another member."""
+    async def try_member(self, loan: Loan, tries: CallTries) -> None:
+        """Return with an answer, or without one if the request should go to another member, or raise a `Refusal`."""
         exchange, end, is_repeated = self._exchange, End.CANCELLED, False
+        self._tries = tries
         self._try = one = MemberTry(exchange, loan, self._lender)
         try:
             end = await one.run(may_repeat=self._may_repeat)
@@ -88,7 +65,7 @@ class QueuedCall:
         except BrokenAnswerError as error:
             end, tries.wait_reason = End.FAILED, f"{loan.member.location.address}: {error}"
             loan.ticket.is_cut = True
-            is_unanswered = exchange.has_caller and exchange.response is None
+            is_unanswered = exchange.has_caller and not exchange.has_response
             is_repeated = is_unanswered and self._may_repeat and exchange.upload.can_repeat
             if not is_repeated:
                 raise refuse_broken_answer(tries.wait_reason) from error
@@ -104,17 +81,62 @@ class QueuedCall:
 
     def _on_trouble(self) -> None:
         exchange, tries = self._exchange, self._tries
-        has_answer = exchange.response is not None if self._try is None else self._try.has_answered
+        has_answer = exchange.has_response if self._try is None else self._try.has_answered
         if tries is not None and not exchange.has_caller and not has_answer:
             tries.left_s = monotonic() - tries.began_at
         if tries is not None and self._try is not None and not exchange.has_caller:
             self._lender.watch.slots.report_caller_left(tries)
             self._try.lose_caller()
+
+
+class QueuedCall(Call[Exchange]):
+    """A call whose caller waits for the answer."""
+
+    def __init__(self, exchange: Exchange, lender: Lender) -> None:
+        super().__init__(exchange, lender, may_repeat=is_safe_to_repeat(exchange))
+        self._task, exchange.measure = asyncio.current_task(), self._measure_wait_and_work
+
+    async def run(self, *, has_room: bool) -> None:
+        exchange, request = self._exchange, self._exchange.request
+        try:
+            if not has_room:
+                self._refuse(refuse_without_descriptor())
+                return
+            await exchange.receive()
+            patience_s = headers.read_timeout_s(request)
+            wait_s = min(self._spec.max_wait_s, patience_s + LEAVING_S)
+            self._tries = tries = self._begin(wait_s)
+            tries.patience_s, tries.input = patience_s if patience_s < math.inf else 0.0, exchange.upload.input
+            while exchange.response is None and exchange.has_caller:
+                loan = await self._lender.lend_on_loop(tries, is_background=exchange.is_background)
+                await self.try_member(loan, tries)
+        except ClientError as error:
+            self._refuse(self._explain_wait(error))
+        except Refusal as refusal:
+            self._refuse(refusal)
+        except asyncio.CancelledError:
+            if not exchange.has_caller:
+                raise
+            self._refuse(exchange.upload.fault or refuse_at_stop())
+
+    def stop_waiting(self) -> None:
+        """End a call that is at no member, and has no answer."""
+        if self._try is None and not self._exchange.has_response and self._task is not None:
+            self._task.cancel()
+
+    def _on_trouble(self) -> None:
+        super()._on_trouble()
         self.stop_waiting()
 
+    def _begin(self, wait_s: float | None) -> CallTries:
+        exchange = self._exchange
+        return self._lender.begin(
+            wait_s, method=exchange.name, caller=exchange.caller, request_id=exchange.id, size=exchange.upload.size
+        )
+
     def _explain_wait(self, error: ClientError) -> Refusal:
-        if isinstance(error, QueueError) and error.code() is grpc.StatusCode.INVALID_ARGUMENT:
-            return Refusal(HTTPStatus.UNPROCESSABLE_ENTITY, "bad_input", error.reason)
+        if (refusal := refuse_bad_input(error)) is not None:
+            return refusal
         obstacle = self._lender.watch.slots.link.obstacle
         if hdrs.ORIGIN in self._exchange.request.headers:
             # Any web page can read the answer, so it gets none of the member's output.

@@ -5,21 +5,32 @@ from __future__ import annotations
 import json
 import math
 from http import HTTPStatus
+from typing import Self
 
 from aiohttp import hdrs, web
 
+from quaestor_actors.core.stored_requests import Outcome
 from quaestor_actors.gateway import cors, headers
 
 
 class Refusal(Exception):  # noqa: N818 - it is an answer
     """`detail` is only for the gateway's log, because callers may be strangers."""
 
-    def __init__(self, status: HTTPStatus, code: str, text: str, detail: str = "") -> None:
-        self.status, self.code, self.text, self.detail = status, code, text, detail
+    def __init__(self, status: HTTPStatus, code: str, text: str, detail: str = "", *, allowed: str = "") -> None:
+        """`allowed` are the methods that the status 405 must name."""
+        self.status, self.code, self.text, self.detail, self._allowed = status, code, text, detail, allowed
+
+    @classmethod
+    def of(cls, outcome: Outcome) -> Self:
+        return cls(HTTPStatus(outcome.status), outcome.code, outcome.text)
+
+    @property
+    def outcome(self) -> Outcome:
+        return Outcome(status=self.status.value, code=self.code, text=self.text)
 
     @property
     def is_callers_fault(self) -> bool:
-        return self.status <= HTTPStatus.NOT_IMPLEMENTED
+        return self.status < HTTPStatus.INTERNAL_SERVER_ERROR or self.status is HTTPStatus.NOT_IMPLEMENTED
 
     def render(self, request: web.BaseRequest, *, queue_s: float) -> web.Response:
         """`queue_s` is how long a request waits by now. The JSON has the form of OpenAI's errors."""
@@ -34,6 +45,8 @@ class Refusal(Exception):  # noqa: N818 - it is an answer
         if self.code == "call_timeout":
             # The clients of OpenAI and Anthropic would repeat any 5xx, and each try would cost a process.
             response.headers["X-Should-Retry"] = "false"
+        if self._allowed:
+            response.headers[hdrs.ALLOW] = self._allowed
         return response
 
 

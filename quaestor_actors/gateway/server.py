@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import hmac
 import logging
+import math
 import os
 import signal
 import time
-from collections.abc import Callable, Sequence, Sized
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing, suppress
 from dataclasses import asdict
 from functools import partial
+from itertools import chain
 from pathlib import Path
 
 import grpc
@@ -34,12 +36,13 @@ from quaestor_actors.core.member.state import Health
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway.connections import Connections
 from quaestor_actors.gateway.cors import Promises
-from quaestor_actors.gateway.exchange import Exchange, Shared
+from quaestor_actors.gateway.exchange import LOCATION_PREFIX, Exchange, Shared
 from quaestor_actors.gateway.front_door import HEALTH_PATH, FrontDoor
 from quaestor_actors.gateway.router import Router
 from quaestor_actors.gateway.service import Service
 from quaestor_actors.gateway.signs import Signs
 from quaestor_actors.gateway.spool import Room
+from quaestor_actors.gateway.stored_routes import StoredRequests, answer_at_location
 from quaestor_actors.util.port_sockets import list_port_sockets, parse_ip_address
 from quaestor_actors.util.ports import resolve_addresses
 from quaestor_actors.worker.shared_port import route_to_successor
@@ -59,7 +62,9 @@ log = logging.getLogger(__name__)
 
 
 class Gateway:
-    def __init__(self, specs: Sequence[GatewaySpec], lenders: Sequence[Lender]) -> None:
+    def __init__(self, specs: Sequence[GatewaySpec], watches: Mapping[str, Watches]) -> None:
+        """`watches` are those of each scope."""
+        lenders = [Lender(each.service, watches[each.scope]) for each in specs]
         directory = find_runtime_directory(os.environ.get(MEMBER_TAG_VARIABLE, ""))
         self._specs, self.is_ending, self._promises = specs, asyncio.Event(), Promises()
         self._caller_key = _derive_caller_key(directory) if any(each.caller_header for each in specs) else b""
@@ -67,10 +72,13 @@ class Gateway:
         self.connections: Connections = Connections(self._handle, lambda: sum(each.room.files for each in self._parts))
         self._routes = Routes(specs)
         self._router = Router(self._routes)
-        self._services = {
-            spec.name: Service(self._share(spec, f" to {spec.name}" if len(specs) > 1 else ""), lender)
-            for spec, lender in zip(specs, lenders, strict=True)
-        }
+        self._services: dict[str, Service] = {}
+        for spec, lender in zip(specs, lenders, strict=True):
+            shared, stored = self._share(spec, f" to {spec.name}" if len(specs) > 1 else ""), None
+            if spec.is_async and directory is not None:
+                stored = StoredRequests(shared, lender, watches[spec.scope], directory, self.is_ending.is_set)
+            self._services[spec.name] = Service(shared, lender, stored)
+        self.stored = {each.stored.tag: each.stored for each in self._services.values() if each.stored is not None}
         self._unrouted = self._share(widen_limits(specs), "")
         self._parts = [self._unrouted, *(each.shared for each in self._services.values())]
         self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
@@ -99,20 +107,24 @@ class Gateway:
 
     async def _run(self, exchange: Exchange) -> web.StreamResponse:
         with closing(exchange):
-            has_room = partial(self._has_room, self._router.searching, self._unrouted)
-            if exchange.has_caller and (spec := await self._router.route(exchange, has_room)):
+            if self.stored and exchange.path.startswith(LOCATION_PREFIX):
+                await answer_at_location(exchange, self.stored, has_room=self.connections.has_room())
+            elif exchange.has_caller and (spec := await self._router.route(exchange, self._has_room_to_search)):
                 service = self._services[spec.name]
                 exchange.assign(
                     service.shared, self._caller_key, has_prefix=self._routes.find_by_path(exchange.path) is spec
                 )
-                await service.answer(exchange, has_room=self._has_room(service.calls, service.shared))
+                await service.answer(exchange, has_room=self._has_room(service.connections, service.shared))
             if (response := await exchange.finish()).keep_alive is not False:
                 self._kept_at = time.monotonic()
             return response
 
-    def _has_room(self, requests: Sized, shared: Shared) -> bool:
+    def _has_room_to_search(self) -> bool:
+        return self._has_room(len(self._router.searching), self._unrouted)
+
+    def _has_room(self, requests: int, shared: Shared) -> bool:
         """A service leaves as many descriptors to the others as it has itself. So no full one can take them all."""
-        return self.connections.has_room(len(requests) + shared.room.files if len(self._specs) > 1 else 0)
+        return self.connections.has_room(requests + shared.room.files if len(self._specs) > 1 else 0)
 
     async def report(self) -> None:
         """Keep the lists of members current, for a time without balancers, and tell the supervisor how things stand."""
@@ -136,7 +148,8 @@ class Gateway:
 
     def _describe(self) -> str:
         began_at = (each.began_at for each in self._running.values() if each.has_caller)
-        drain = describe_drain(self._door.count_awaited(began_at)) if self._door.is_drained else ""
+        stored = (-math.inf for each in self.stored.values() for _ in range(each.running))
+        drain = describe_drain(self._door.count_awaited(chain(began_at, stored))) if self._door.is_drained else ""
         signs = {sign for each in self._parts for sign in each.signs.list_recent()}
         return describe_gateway(self._specs, drain, *(each for each in Sign if each in signs))
 
@@ -147,11 +160,12 @@ class Gateway:
             # A stream that has begun earlier could not tell its caller to reconnect.
             while self.connections.connections and time.monotonic() < self._kept_at + LAST_REQUESTS_S:  # noqa: ASYNC110 - two conditions
                 await asyncio.sleep(RECHECK_S)
-            if not self._running:
+            if not self._running and not any(each.calls.running for each in self.stored.values()):
                 return
             await self._refuse_hopeless()
-            if self._running:
-                await asyncio.wait(self._running, timeout=STATUS_INTERVAL_S)
+            await (
+                asyncio.wait(self._running, timeout=STATUS_INTERVAL_S) if self._running else asyncio.sleep(RECHECK_S)
+            )
 
     async def _refuse_hopeless(self) -> None:
         """Requests wait in vain if their service has been removed. Without a successor, the cluster may be stopping.
@@ -181,21 +195,30 @@ async def serve(specs: Sequence[GatewaySpec]) -> None:
         watches = {
             scope: stack.enter_context(closing(connect(scope=scope))) for scope in {each.scope for each in specs}
         }
-        gateway = Gateway(specs, [Lender(each.service, watches[each.scope]) for each in specs])
-        server = gateway.connections
-        listener = await _listen(server, first)
-        predecessors = _list_other_listeners(listener)
-        asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, gateway.is_ending.set)
-        await gateway.report()
+        gateway = Gateway(specs, watches)
+        listener = await _listen(gateway.connections, first)
+        async with asyncio.TaskGroup() as tasks:
+            chores = [
+                tasks.create_task(part.run()) for each in gateway.stored.values() for part in (each.store, each.calls)
+            ]
+            await _serve_until_end(gateway, listener, first.port)
+            for each in chores:
+                each.cancel()
 
-        # After a failed change, the gateway that this one was to replace still listens.
-        route_to_successor(first.port, is_elder=bool(predecessors & _list_other_listeners(listener)))
-        await asyncio.sleep(HAND_OVER_S)
-        listener.close()
-        await gateway.finish()
-        # During `shutdown`, an idle connection would stay open, and ignore a request.
-        server.pre_shutdown()
-        await server.shutdown(LAST_REQUESTS_S)
+
+async def _serve_until_end(gateway: Gateway, listener: asyncio.Server, port: int) -> None:
+    predecessors = _list_other_listeners(listener)
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, gateway.is_ending.set)
+    await gateway.report()
+
+    # After a failed change, the gateway that this one was to replace still listens.
+    route_to_successor(port, is_elder=bool(predecessors & _list_other_listeners(listener)))
+    await asyncio.sleep(HAND_OVER_S)
+    listener.close()
+    await gateway.finish()
+    # During `shutdown`, an idle connection would stay open, and ignore a request.
+    gateway.connections.pre_shutdown()
+    await gateway.connections.shutdown(LAST_REQUESTS_S)
 
 
 def _list_other_listeners(listener: asyncio.Server) -> set[int]:

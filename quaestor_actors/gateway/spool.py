@@ -32,6 +32,14 @@ _closing = ThreadPoolExecutor(1)
 log = logging.getLogger(__name__)
 
 
+def check_disk(directory: str | os.PathLike[str], size: int, *, spare_share: float = 1.0) -> None:
+    """Raise an `OSError` unless so many more bytes leave that share of the space for other programs."""
+    disk = os.statvfs(directory)
+    spare = min(SPARE_DISK_BYTES, SPARE_DISK_SHARE * disk.f_blocks * disk.f_frsize)
+    if disk.f_bavail * disk.f_frsize - size < spare_share * spare:
+        raise OSError("the disk is nearly full")
+
+
 class Room:
     """What all spools of a service share."""
 
@@ -52,10 +60,7 @@ class Room:
         """Raise an `OSError` unless the disk may take so many more bytes."""
         if self.disk_bytes + size > self.max_disk_bytes:
             raise OSError("maxSpoolMegabytes is reached")
-        disk = os.statvfs(self._directory)
-        spare = min(SPARE_DISK_BYTES, SPARE_DISK_SHARE * disk.f_blocks * disk.f_frsize)
-        if disk.f_bavail * disk.f_frsize - size < spare:
-            raise OSError("the disk is nearly full")
+        check_disk(self._directory, size)
 
     def log_failure(self, error: OSError) -> None:
         if self.max_disk_bytes and monotonic() >= self._logged_at + LOG_INTERVAL_S:

@@ -403,6 +403,8 @@ class SlotRequest(_message.Message):
     IS_CUT_FIELD_NUMBER: _builtins.int
     IS_RELAYED_FIELD_NUMBER: _builtins.int
     MAX_WAIT_MS_FIELD_NUMBER: _builtins.int
+    IS_STORED_FIELD_NUMBER: _builtins.int
+    PLACE_OF_FIELD_NUMBER: _builtins.int
     CLIENT_NAME_FIELD_NUMBER: _builtins.int
     METHOD_FIELD_NUMBER: _builtins.int
     REQUEST_ID_FIELD_NUMBER: _builtins.int
@@ -467,6 +469,12 @@ class SlotRequest(_message.Message):
     """Without `timeout_ms`: how long the client lets the call wait for a slot. It ends nothing. But with the order
     `shortestFirst`, a call lets no shorter one pass after a quarter of this.
     """
+    is_stored: _builtins.bool
+    """With `caller`: a gateway has stored the call, and its caller cannot leave. The queue refuses it only as bad input.
+    If the stream ends while it waits, it is not counted, because the next gateway brings it again.
+    """
+    place_of: _builtins.int
+    """With `call` 0: asks for the `place` of this call. A balancer of 0.5.0 takes that for a ping."""
     client_name: _builtins.str
     """The rest is for the figures of the service, and for its log of calls. With the order `shortestFirst`, the queue also
     learns from `method` and `size` how long calls take.
@@ -525,6 +533,8 @@ class SlotRequest(_message.Message):
         is_cut: _builtins.bool = ...,
         is_relayed: _builtins.bool = ...,
         max_wait_ms: _builtins.int = ...,
+        is_stored: _builtins.bool = ...,
+        place_of: _builtins.int = ...,
         client_name: _builtins.str = ...,
         method: _builtins.str = ...,
         request_id: _builtins.str = ...,
@@ -538,7 +548,7 @@ class SlotRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_relayed", b"is_relayed", "is_resumed", b"is_resumed", "left_ms", b"left_ms", "max_wait_ms", b"max_wait_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_relayed", b"is_relayed", "is_resumed", b"is_resumed", "is_stored", b"is_stored", "left_ms", b"left_ms", "max_wait_ms", b"max_wait_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "place_of", b"place_of", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__place: _TypeAlias = _typing.Literal["place"]  # noqa: Y015
     _WhichOneofArgType__place: _TypeAlias = _typing.Literal["_place", b"_place"]  # noqa: Y015
@@ -572,6 +582,8 @@ class SlotResponse(_message.Message):
     QUEUE_BALANCERS_FIELD_NUMBER: _builtins.int
     PASS_TO_HEIR_MS_FIELD_NUMBER: _builtins.int
     HEIR_FIELD_NUMBER: _builtins.int
+    PLACE_OF_FIELD_NUMBER: _builtins.int
+    PLACE_FIELD_NUMBER: _builtins.int
     call: _builtins.int
     address: _builtins.str
     """The member at which the call has its slot, as `host:port`."""
@@ -614,6 +626,10 @@ class SlotResponse(_message.Message):
     """With the order `shortestFirst`, in place of `pass_on_ms`: the slot may go only to the latest `heir`, if that waits."""
     heir: _builtins.int
     """With `call` 0: this call of the client is now the next."""
+    place_of: _builtins.int
+    """With `call` 0: the call whose `place` was asked for."""
+    place: _builtins.int
+    """An estimate of how many waiting calls go before it, plus 1. It is 1 for a call that no longer waits."""
     @_builtins.property
     def queue_balancers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
@@ -638,13 +654,58 @@ class SlotResponse(_message.Message):
         queue_balancers: _abc.Iterable[_builtins.str] | None = ...,
         pass_to_heir_ms: _builtins.int = ...,
         heir: _builtins.int = ...,
+        place_of: _builtins.int = ...,
+        place: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "heir", b"heir", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "pass_to_heir_ms", b"pass_to_heir_ms", "queue_balancers", b"queue_balancers", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "heir", b"heir", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "pass_to_heir_ms", b"pass_to_heir_ms", "place", b"place", "place_of", b"place_of", "queue_balancers", b"queue_balancers", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__unproven_ms: _TypeAlias = _typing.Literal["unproven_ms"]  # noqa: Y015
     _WhichOneofArgType__unproven_ms: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType__unproven_ms) -> _WhichOneofReturnType__unproven_ms | None: ...
 
 Global___SlotResponse: _TypeAlias = SlotResponse  # noqa: Y015
+
+@_typing.final
+class AskGatewayRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    SERVICE_FIELD_NUMBER: _builtins.int
+    QUESTION_FIELD_NUMBER: _builtins.int
+    service: _builtins.str
+    """Its name, after its scope and a slash if it has one."""
+    question: _builtins.bytes
+    """Gateways alone know its form, and that of the reply."""
+    def __init__(
+        self,
+        *,
+        service: _builtins.str = ...,
+        question: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["question", b"question", "service", b"service"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AskGatewayRequest: _TypeAlias = AskGatewayRequest  # noqa: Y015
+
+@_typing.final
+class AskGatewayResponse(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    REPLY_FIELD_NUMBER: _builtins.int
+    reply: _builtins.bytes
+    def __init__(
+        self,
+        *,
+        reply: _builtins.bytes = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["reply", b"reply"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___AskGatewayResponse: _TypeAlias = AskGatewayResponse  # noqa: Y015

@@ -59,6 +59,11 @@ class ServiceDiscoveryGrpcStub:
                 request_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotRequest.SerializeToString,
                 response_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotResponse.FromString,
                 _registered_method=True)
+        self.AskGateway = channel.unary_unary(
+                '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/AskGateway',
+                request_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.AskGatewayRequest.SerializeToString,
+                response_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.AskGatewayResponse.FromString,
+                _registered_method=True)
 
 
 class ServiceDiscoveryGrpcServicer:
@@ -113,6 +118,13 @@ class ServiceDiscoveryGrpcServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def AskGateway(self, request, context):
+        """Only for the gateways of the cluster: passes a question about a stored request to the gateway of this host.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -140,6 +152,11 @@ def add_ServiceDiscoveryGrpcServicer_to_server(servicer, server):
                     servicer.TakeSlots,
                     request_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotRequest.FromString,
                     response_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotResponse.SerializeToString,
+            ),
+            'AskGateway': grpc.unary_unary_rpc_method_handler(
+                    servicer.AskGateway,
+                    request_deserializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.AskGatewayRequest.FromString,
+                    response_serializer=quaestor__actors_dot_rpc_dot_service__discovery__pb2.AskGatewayResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -277,6 +294,33 @@ class ServiceDiscoveryGrpc:
             '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/TakeSlots',
             quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotRequest.SerializeToString,
             quaestor__actors_dot_rpc_dot_service__discovery__pb2.SlotResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def AskGateway(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/Quaestor.ServiceDiscovery.ServiceDiscoveryGrpc/AskGateway',
+            quaestor__actors_dot_rpc_dot_service__discovery__pb2.AskGatewayRequest.SerializeToString,
+            quaestor__actors_dot_rpc_dot_service__discovery__pb2.AskGatewayResponse.FromString,
             options,
             channel_credentials,
             insecure,

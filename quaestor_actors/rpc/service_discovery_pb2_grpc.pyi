@@ -57,6 +57,8 @@ class ServiceDiscoveryGrpcStub:
     when their addresses are sorted as text. They pass over one that says `is_cut_off`, for as long as another offers
     more members by `PollService`.
     """
+    AskGateway: _grpc.UnaryUnaryMultiCallable[_service_discovery_pb2.AskGatewayRequest, _service_discovery_pb2.AskGatewayResponse]
+    """Only for the gateways of the cluster: passes a question about a stored request to the gateway of this host."""
 
 @_typing.type_check_only
 class ServiceDiscoveryGrpcAsyncStub(ServiceDiscoveryGrpcStub):
@@ -87,6 +89,8 @@ class ServiceDiscoveryGrpcAsyncStub(ServiceDiscoveryGrpcStub):
     when their addresses are sorted as text. They pass over one that says `is_cut_off`, for as long as another offers
     more members by `PollService`.
     """
+    AskGateway: _aio.UnaryUnaryMultiCallable[_service_discovery_pb2.AskGatewayRequest, _service_discovery_pb2.AskGatewayResponse]  # type: ignore[assignment]
+    """Only for the gateways of the cluster: passes a question about a stored request to the gateway of this host."""
 
 class ServiceDiscoveryGrpcServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
@@ -144,5 +148,13 @@ class ServiceDiscoveryGrpcServicer(metaclass=_abc_1.ABCMeta):
         when their addresses are sorted as text. They pass over one that says `is_cut_off`, for as long as another offers
         more members by `PollService`.
         """
+
+    @_abc_1.abstractmethod
+    def AskGateway(
+        self,
+        request: _service_discovery_pb2.AskGatewayRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_service_discovery_pb2.AskGatewayResponse, _abc.Awaitable[_service_discovery_pb2.AskGatewayResponse]]:
+        """Only for the gateways of the cluster: passes a question about a stored request to the gateway of this host."""
 
 def add_ServiceDiscoveryGrpcServicer_to_server(servicer: ServiceDiscoveryGrpcServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -34,8 +34,9 @@ from quaestor_actors.core.metrics.counter_files import (
     name_restart_file,
 )
 from quaestor_actors.core.metrics.exposition import Labels, MetricFamily, MetricType, counter, gauge, list_samples
-from quaestor_actors.core.service_report import ServiceReport, read_trouble
+from quaestor_actors.core.service_report import STORED_BYTES, ServiceReport, read_trouble
 from quaestor_actors.core.states import ConfigurationOutcome, HostConnectionState, MemberState, StoreConnectionState
+from quaestor_actors.core.stored_requests import State
 from quaestor_actors.util.data_classes import dataclass
 
 _REGISTRY_STATES = (
@@ -250,6 +251,17 @@ def _build_queues(measurements: HostMeasurements) -> Iterator[MetricFamily]:
         "quaestor_queue_wait_seconds",
         "How long the oldest waiting call at this host's balancer has waited.",
         [((("service", name),), wait_s) for name, _, wait_s in measurements.queues],
+    )
+    stored = [(("service", each["service"]), each["stored"]) for each in measurements.services if "stored" in each]
+    yield gauge(
+        "quaestor_stored_requests",
+        "Stored requests on this host, by their state.",
+        [((service, ("state", each.value)), counts.get(each, 0)) for service, counts in stored for each in State],
+    )
+    yield gauge(
+        "quaestor_stored_bytes",
+        "What the stored requests on this host take of maxStoredMegabytes.",
+        [((service,), counts.get(STORED_BYTES, 0)) for service, counts in stored],
     )
     pools: list[tuple[Labels, tuple[int, int], Row]] = [
         ((("service", each["service"]),), each["slots"], Row(each["totals"]))

@@ -28,6 +28,7 @@ from typing import TYPE_CHECKING, assert_never
 from weakref import WeakValueDictionary
 
 from quaestor_actors.adapters.balancing.frontend import Frontend, FrontendState
+from quaestor_actors.adapters.balancing.gateway_relay import GatewayRelay
 from quaestor_actors.adapters.balancing.hand_outs import HandOutBatcher, HandOutExchange
 from quaestor_actors.adapters.balancing.load_watch import LoadWatch
 from quaestor_actors.adapters.balancing.places import QueuePlaces
@@ -353,6 +354,7 @@ class _Engine:
             on_order=lambda service: loop.post(partial(self._polls.refresh, [service])),
         )
         self.poll_service, self.take_slots = self._polls.poll, self.places.serve
+        self.ask_gateway = GatewayRelay(tally_directory).ask
         self._queue_timer: asyncio.TimerHandle | None = None
         self.xds: XdsControlPlane | None = None
         self._dns: DnsResponder | None = None

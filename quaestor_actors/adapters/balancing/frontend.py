@@ -88,6 +88,9 @@ class Discovery(Protocol):
     def take_slots(self, stream: Stream) -> None:
         """Begin to serve a stream. This has a thread of its own."""
 
+    def ask_gateway(self, request: Any, context: grpc.ServicerContext) -> messages.AskGatewayResponse:
+        """This has a thread of its own, too."""
+
 
 class Frontend:
     """Call the methods on the loop. Any thread may read the properties."""
@@ -179,6 +182,11 @@ class _DiscoveryService:
         )
         take_slots = Handler(self._take_slots, ThreadPerCallExecutor(), pushes=True)
         handlers["TakeSlots"] = grpc.stream_stream_rpc_method_handler(take_slots)
+        handlers["AskGateway"] = grpc.unary_unary_rpc_method_handler(
+            self._discovery.ask_gateway,
+            request_deserializer=make_safe_decoder(messages.AskGatewayRequest.FromString),
+            response_serializer=messages.AskGatewayResponse.SerializeToString,
+        )
         add_rpc_handlers(server, _DISCOVERY_SERVICE, handlers)
 
     def _answer(

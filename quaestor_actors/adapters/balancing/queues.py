@@ -55,7 +55,7 @@ from quaestor_actors.core.pool_question import PoolAnswer, PoolQuestion
 from quaestor_actors.core.service_report import Holder
 from quaestor_actors.core.spec import BalancerSpec, CallOrder
 from quaestor_actors.core.xds.names import build_resource_name
-from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
+from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest, SlotResponse
 
 MAX_STREAMS = 2_000
 MAX_CALLS_PER_STREAM = 250_000
@@ -329,6 +329,9 @@ class ServiceQueues:
         queue.pool.hear(client, now=now)
         if request.is_moving and not request.call:
             self._end(client, (grpc.StatusCode.OK, ""), is_moving=True)
+        elif request.place_of:
+            place = pool_views.estimate_place(queue.pool, client.calls.get(request.place_of), now)
+            stream.send(SlotResponse(place_of=request.place_of, place=place).SerializeToString())
         elif is_ping(request):
             stream.send(queue.pong)
         else:

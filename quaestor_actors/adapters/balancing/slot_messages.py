@@ -104,6 +104,7 @@ def _parse_call(pool: Pool, client: Client, request: SlotRequest, now: float) ->
         deadline=began_at + (request.timeout_ms / 1000 or math.inf),
         patience_s=request.patience_ms / 1000 or math.inf,
         max_wait_s=request.max_wait_ms / 1000 or math.inf,
+        is_stored=request.is_stored,
         place=Turn(is_background=request.is_background, since=since, number=request.call),
         avoided=set(request.avoid),
         earlier_tries=request.tries,

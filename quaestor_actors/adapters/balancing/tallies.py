@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from quaestor_actors.adapters.connections.store_socket import StoreSocket
 from quaestor_actors.adapters.records.counter_file import MetricCounterFile
 from quaestor_actors.core.balancing.call_record import CallRecord
 from quaestor_actors.core.balancing.ejection import CallCounts
@@ -93,6 +94,8 @@ class ServiceTallies:
                 history=b"",
                 is_holder=places.is_holder(service),
             )
+            if pool and self._directory and (stored := StoreSocket(self._directory, service).read_counts()):
+                report["stored"] = stored
             with self._lock:
                 if pool or service in self._tallies or history_of:
                     tally = self._open(service)

@@ -47,7 +47,8 @@ def encode_call(call: CallRecord) -> str:
     times = round(float(call.at), 3), round(float(call.wait_s), 4), round(float(call.work_s), 4)
     texts = call.id, call.service, call.caller, call.method, call.address, call.member, call.release, call.waits_for
     values = FORMAT_VERSION, *times, call.state, call.result, call.size, call.tries, call.is_background, *texts
-    return json.dumps((*values, call.reason) if call.reason else values, separators=(",", ":"))
+    later = (call.reason, True) if call.is_stored else (call.reason,) if call.reason else ()
+    return json.dumps((*values, *later), separators=(",", ":"))
 
 
 def decode_calls(lines: Iterable[str | bytes]) -> Iterator[CallRecord]:
@@ -79,6 +80,7 @@ def _decode_call(line: str | bytes) -> CallRecord:
         is_background=bool(is_background),
         waits_for=waits_for,
         reason="".join(map(str, texts[8:9])),
+        is_stored=any(texts[9:10]),
     )
 
 

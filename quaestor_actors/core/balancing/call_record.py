@@ -54,3 +54,4 @@ class CallRecord(NamedTuple):
     """Why the queue has refused an ended call as bad input, or has held it back."""
     is_too_late: bool = False
     """A gateway's caller has left while the member worked, before any answer."""
+    is_stored: bool = False

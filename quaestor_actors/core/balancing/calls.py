@@ -168,6 +168,8 @@ class Call:
     """How long a gateway's caller has said that it waits."""
     max_wait_s: float = math.inf
     """How long its client lets it wait, if its work has no deadline."""
+    is_stored: bool = False
+    """A gateway has accepted it for good, and its caller cannot leave."""
     left_s: float = math.inf
     """The age at which a gateway's caller has left without an answer."""
     place: Turn
@@ -200,6 +202,11 @@ class Call:
     def is_proxied(self) -> bool:
         """Whether a gateway makes it for another caller."""
         return self.caller is not self.client.caller
+
+    @property
+    def may_leave(self) -> bool:
+        """Whether its caller waits at a gateway, for a time that only its leaving shows."""
+        return self.is_proxied and not self.is_stored
 
     @property
     def http_method(self) -> str:

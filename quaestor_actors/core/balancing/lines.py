@@ -40,6 +40,11 @@ class Lines:
         """Return the line in which a call waits, or an empty list if it would be the first."""
         return self._lines.get(_get_key(call), [])
 
+    def count_before(self, call: Call, line: Line) -> int:
+        """Return how many calls of a line are earlier than a call."""
+        key = self._get_place if line is self.get_line(call) else self._get_rank
+        return bisect_left(line, key(call), key=key)
+
     def add(self, call: Call) -> None:
         line = self._lines.setdefault(_get_key(call), [])
         insort(line, call, key=self._get_place)

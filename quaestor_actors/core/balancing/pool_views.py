@@ -91,6 +91,13 @@ def _explain_wait(pool: Pool, call: Call, now: float) -> str:
     return (pool.orders.obstacle if last is Hindrance.CLOSED else "") or last.value
 
 
+def estimate_place(pool: Pool, call: Call | None, now: float) -> int:
+    """Return 1 for a call that no longer waits, too."""
+    if call is None or call.slot is not None:
+        return 1
+    return pool.waiting.estimate_place(call, slots=max(1, pool.members.count_slots()), now=now)
+
+
 def list_holders(pool: Pool, now: float) -> Iterator[Holder]:
     for address, member in pool.members.items():
         for call in _list_calls_at(member, now):

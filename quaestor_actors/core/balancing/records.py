@@ -65,7 +65,8 @@ def make_record(
         is_background=call.is_background,
         kind=call.kinds[-1].name,
         is_bad_input=end is End.INVALID,
-        is_too_late=end is End.UNREAD and call.left_s < math.inf,
+        is_too_late=end is End.UNREAD and call.left_s < math.inf and not call.is_stored,
+        is_stored=call.is_stored,
     )
 
 

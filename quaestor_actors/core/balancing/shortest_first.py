@@ -36,7 +36,7 @@ class ShortestFirst:
 
     def add(self, call: Call, *, timeout_s: float) -> None:
         expected_s = self.lengths.expect_s(call)
-        if call.is_proxied:
+        if call.may_leave:
             timeout_s = min(timeout_s, self.find_patience(call).expect_timeout_s(age_s=0.0))
         call.delay_s = DELAY_FACTOR * expected_s
         call.hurries_at = call.began_at + YIELDED_SHARE * min(timeout_s - expected_s, call.max_wait_s)

@@ -135,7 +135,7 @@ class Supervisors:
         pool, questions = self._pool, [each.question for each in self._supplies.values()]
         has_given_up = all(each["has_given_up"] for each in questions)
         if has_given_up or all(each.get("keeps_failing") for each in questions):
-            for call in [each for line in pool.waiting.iter_lines() for each in line]:
+            for call in [each for line in pool.waiting.iter_lines() for each in line if not each.is_stored]:
                 if has_given_up or (call.is_proxied and now >= call.began_at + FAILED_STARTS_WAIT_S):
                     pool.refuse(call, End.REFUSED, pool.orders.obstacle, now=now)
 

@@ -37,7 +37,7 @@ def is_unserved(call: CallRecord) -> bool:
     if call.is_background or call.is_bad_input:
         return False
     if call.result is CallResult.CANCELLED:
-        return call.wait_s >= max(LONG_WAIT_S, call.work_s)
+        return call.wait_s >= max(LONG_WAIT_S, call.work_s) and not call.is_stored
     return call.result in {CallResult.EXPIRED_WAITING, CallResult.REFUSED}
 
 

@@ -105,14 +105,32 @@ class WaitingCalls:
         self, filter_startable: Callable[[Line], Iterable[Call]], *, slots: int, now: float
     ) -> tuple[Turn, Call] | None:
         """Return the next call and its turn, of those that `filter_startable` lets through."""
-        least_s = cache(lambda: min(self._measure_demand_s(each, slots, now) for each in self._lines))
-        search = _Search(filter_startable, partial(self._is_backlog, least_s, slots, now), slots, now)
+        search = _Search(filter_startable, self._judge_backlogs(slots, now), slots, now)
         found = self._find_first(search)
         if found is None or found[0].is_late or self.shortest_first is None:
             return found
         self.shortest_first.hurry(now)
         call = self._find_shorter(found[1], self.shortest_first.lines, search)
         return _find_turn(call, now, is_backlog=search.is_backlog(call)), call
+
+    def estimate_place(self, call: Call, *, slots: int, now: float) -> int:
+        """Return 1 for the call that is next. Where there is a backlog, the lines are taken to have equal turns."""
+        lines = self._lines if self.shortest_first is None else self.shortest_first.lines
+        own, is_backlog = lines.get_line(call), self._judge_backlogs(slots, now)
+        turns, has_backlog = lines.count_before(call, own), is_backlog(call)
+
+        def count_ahead(line: Line) -> int:
+            if line[0].is_background != call.is_background:
+                return len(line) if call.is_background else 0
+            if is_backlog(line[0]):
+                return min(len(line), turns)
+            return min(len(line), turns + 1) if has_backlog else lines.count_before(call, line)
+
+        return 1 + turns + sum(count_ahead(each) for each in lines if each is not own)
+
+    def _judge_backlogs(self, slots: int, now: float) -> Callable[[Call], bool]:
+        least_s = cache(lambda: min(self._measure_demand_s(each, slots, now) for each in self._lines))
+        return partial(self._is_backlog, least_s, slots, now)
 
     def _find_first(self, search: _Search) -> tuple[Turn, Call] | None:
         """Return the call with the least turn."""
@@ -175,7 +193,7 @@ class WaitingCalls:
 
     def _expect_timeout_s(self, call: Call, age_s: float) -> float:
         """A gateway's caller may leave sooner than it says, because a proxy in front has its own timeout."""
-        learned_s = self._patience.expect_timeout_s(age_s) if call.is_proxied else math.inf
+        learned_s = self._patience.expect_timeout_s(age_s) if call.may_leave else math.inf
         return min(call.timeout_s, call.patience_s, learned_s)
 
     def _is_backlog(self, least_demand_s: Callable[[], float], slots: int, now: float, call: Call) -> bool:

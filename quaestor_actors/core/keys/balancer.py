@@ -139,6 +139,24 @@ class GatewayKeys(SectionKeys):
         "if true, the gateway [repeats a request](http.md#members-that-are-not-ready) that a member has turned away "
         "because it still loads, or has only just finished a call",
     )
+    is_async: ConfigKey[bool] = ConfigKey(
+        False,
+        "if true, the gateway [stores a request](stored-requests.md) that has the header `Prefer: respond-async`, and "
+        "its client fetches the response later",
+        name="async",
+        fills={GatewaySpec: "is_async"},
+    )
+    keep_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
+        86_400.0,
+        "how long a stored request may wait, and how long it is [kept after its end](stored-requests.md#limits)",
+        fills={GatewaySpec: "keep_s"},
+    )
+    max_stored_megabytes: ConfigKey[Megabytes] = ConfigKey(
+        10_000,
+        "the disk space of the service's stored requests and their responses, on each host. Further ones get 503",
+        fills={GatewaySpec: "max_stored_bytes"},
+        unit=BYTES_PER_MEGABYTE,
+    )
 
 
 class BalancingKeys(SectionKeys):

@@ -35,6 +35,7 @@ from quaestor_actors.operations.advice import format_advised_command
 from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, move_etcd_leader_away
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.queries.registry_store import query_store
+from quaestor_actors.operations.views.services import describe_stored
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.drain_rules import (
     HostsSnapshot,
@@ -135,7 +136,18 @@ class _Drain:
             undo = format_advised_command("hosts", "undrain", host)
             raise OperationError(f"{host} is drained, but must not be switched off: {objections}; `{undo}` undoes it")
         result = f", but {objections}" if objections else "" if self._is_removal else ", and may be switched off"
+        for each in self._list_stored():
+            run.report(f"{each}; none starts until it is undrained, and clients get 503 for them while it is off")
         run.report(f"{host} is drained{result}")
+
+    def _list_stored(self) -> list[str]:
+        _, answers = self._cluster.ask_hosts({self._host: LoadsRequest(request_id="")})
+        reports = answers[self._host].services if self._host in answers else ()
+        return [
+            f"{self._host} has stored requests of {each['service']} ({counts})"
+            for each in reports
+            if (counts := describe_stored(each.get("stored", {})))
+        ]
 
     def _wait(self, list_blockers: Callable[[HostsSnapshot], Iterable[str]]) -> HostsSnapshot:
         def check(hosts: HostsSnapshot) -> Iterable[str]:
@@ -153,7 +165,8 @@ class _Drain:
             nonlocal first_at
             if blockers := list(_check_actors(hosts)) or self._announce(hosts):
                 return blockers
-            found[:] = filter(None, (self._check_etcd(hosts), *find_objections(hosts, self._groups)))
+            lost = [f"{each}, which would be lost" for each in self._list_stored()] if self._is_removal else []
+            found[:] = filter(None, (self._check_etcd(hosts), *find_objections(hosts, self._groups), *lost))
             first_at = first_at or time.monotonic()
             timeout_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
             is_final = time.monotonic() >= min(first_at + timeout_s, self._run.deadline)

@@ -55,6 +55,8 @@ class CallDocument(OptionalHostNameField):
     """Over all attempts."""
     attempts: Annotated[Count, Field("tries")]
     is_background: bool
+    is_stored: bool
+    """Whether it is a stored request, whose caller fetches the answer later."""
     waits_for: Filled | None
     """Why a waiting call gets no member."""
     reason: Filled | None
@@ -92,6 +94,9 @@ _COLUMNS: tuple[Column[CallRecord], ...] = (
     Column(title="RELEASE", text=lambda call: call.release or None, tier=Tier.WIDE),
     Column(title="BYTES", text=lambda call: call.size, tier=Tier.WIDE),
     Column(title="CALLER", text=lambda call: call.caller or None, tier=Tier.FULL),
+    Column(
+        title="STORED", text=lambda call: "yes" if call.is_stored else None, has_content=lambda call: call.is_stored
+    ),
     Column(title="METHOD", text=lambda call: call.method or None, is_flexible=True),
     Column(
         title="WAITS-FOR",

@@ -13,6 +13,8 @@ from quaestor_actors.core.duration import format_duration
 from quaestor_actors.core.hosts.selector import append_host_to_member_name
 from quaestor_actors.core.location import join_address
 from quaestor_actors.core.metrics.counter_files import CALL_DURATION_BUCKETS as BUCKETS
+from quaestor_actors.core.service_report import StoredCounts
+from quaestor_actors.core.stored_requests import State
 from quaestor_actors.operations.views.problems import SERVICE_SYMPTOMS, describe_service_problems
 from quaestor_actors.operations.views.status_documents import CallCountsDocument, ServiceDocument, SlotDocument
 from quaestor_actors.operations.views.text import escape_unprintable, format_count, format_state, label_first
@@ -35,7 +37,13 @@ def _iter_lines(service: ServiceView) -> Iterator[str]:
 
 def describe_service(service: ServiceView) -> str:
     trouble = "" if service.trouble is None else f"{SERVICE_SYMPTOMS[service.trouble.cause]}; "
-    return trouble + "; ".join(filter(None, (_describe_calls(service), _describe_present(service))))
+    stored = (counts := describe_stored(service.stored or {})) and f"stored requests: {counts}"
+    return trouble + "; ".join(filter(None, (_describe_calls(service), _describe_present(service), stored)))
+
+
+def describe_stored(counts: StoredCounts) -> str:
+    """Return "" if there are none."""
+    return ", ".join(f"{counts[each]} {each}" for each in State if counts.get(each))
 
 
 def _describe_calls(service: ServiceView) -> str:
@@ -128,6 +136,7 @@ def build_service_document(service: ServiceView) -> ServiceDocument:
         "used_slots": service.used_slots,
         "waiting": service.waiting,
         "queue_host": service.queue_host,
+        "stored": service.stored,
         "calls": count_calls(service.totals),
         "last_minute": count_calls(service.recent),
         "mean_wait_s": _round(BUCKETS.compute_mean_s(service.recent.wait)),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Annotated, NotRequired, TypedDict, final
 
 from quaestor_actors.core.balancing.service_health import Cause
@@ -264,6 +264,8 @@ class ServiceDocument(TypedDict):
     waiting: int | None
     queue_host: str | None
     """The host that has its queue; null: the hosts share none, or that host does not say."""
+    stored: Mapping[str, int] | None
+    """Its stored requests by their state, and their `bytes`, on the hosts that answer; null: it stores none."""
     calls: CallCountsDocument
     """Since the start of the cluster, at the balancers that answer."""
     last_minute: CallCountsDocument

@@ -10,7 +10,7 @@ import { escapeUnprintable, formatNumber, formatState, formatTimeOfDay, getServe
 /**
  * @typedef {{at: string, id: string, service: string, state: string, result: string | null, caller: string,
  *   method: string, member: string | null, address: string | null, wait_s: number, work_s: number,
- *   waits_for: string | null, reason: string | null}} Call
+ *   waits_for: string | null, reason: string | null, is_stored: boolean}} Call
  * @typedef {{title: string, empty: string, values: import("./api.js").Values, intervalMs: number,
  *   fetched: FetchedDocument}} CallList
  */
@@ -106,7 +106,7 @@ function buildList({ title, empty, fetched }) {
 function buildRow(call) {
   const cells = [
     formatTimeOfDay(call.at),
-    formatState(call.state === "ended" ? (call.result ?? "") : call.state),
+    formatState(call.state === "ended" ? (call.result ?? "") : call.state) + (call.is_stored ? " (stored)" : ""),
     formatNumber(call.wait_s, 2),
     formatNumber(call.work_s, 2),
     call.service,

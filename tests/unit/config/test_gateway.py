@@ -208,3 +208,26 @@ def test__first_route_of_a_port__renames_its_gateway_without_a_gap(tmp_path):
     assert not has_gap(alone, shared)
     assert not has_gap(shared, alone)
     assert has_gap(alone, load_shared(tmp_path, B={})), "it would give the requests of A to B"
+
+
+def test__async__gives_the_gateway_the_limit_of_the_queue__and_its_other_keys_need_it(tmp_path):
+    loaded = load(tmp_path, "{queue: true, maxWaitingCalls: 7, gateway: {port: 8000, async: true, keepSeconds: 60}}")
+    (spec,) = read_gateway(loaded.spec.agents[-1].arguments)
+    assert (spec.is_async, spec.keep_s, spec.max_waiting_calls, spec.other_balancers) == (True, 60, 7, ())
+    loaded = load(tmp_path, "{queue: true, maxWaitingCalls: 7, gateway: {port: 8000, keepSeconds: 60}}")
+    assert "has no effect without `async: true`" in str(loaded.warnings)
+    assert "max_waiting_calls" not in loaded.spec.agents[-1].arguments
+
+
+def test__async_on_several_hosts__needs_a_balancer_that_the_others_reach(tmp_path):
+    def load_host(keys):
+        (tmp_path / CLUSTER_FILE).write_text(
+            "clusterConfig: {name: c, hosts: {a1: {address: 10.0.0.1}, a2: {address: 10.0.0.2}}}\n"
+            "agents: {LoadBalancer: {}}\n"
+            f"loadBalancerConfig: {{{keys} services: {{Ocr: {{queue: true, gateway: {{port: 8000, async: true}}}}}}}}\n"
+        )
+        return load_cluster(tmp_path, environ={}, host="a1")
+
+    assert read_gateway(load_host("").spec.agents[-1].arguments)[0].other_balancers == ("10.0.0.2:5150",)
+    with pytest.raises(ConfigError, match="that listens on localhost; remove its hostName"):
+        load_host("hostName: localhost,")

@@ -16,6 +16,7 @@ from support.web_members import WebPool
 from testbed.ports import free_port
 from testbed.waiting import PATIENCE_S, wait_until
 
+from quaestor_actors.adapters.records.runtime_directory import ActorSystemRecord, serialize_system_record
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.util import records
 
@@ -65,13 +66,15 @@ class Caller:
 
 
 class GatewayPool(WebPool):
-    def start_gateway(self, *, port=None, patience_s=PATIENCE_S, files=1_000, environment=None, routes=None, **spec):
+    def start_gateway(
+        self, *, port=None, patience_s=PATIENCE_S, files=1_000, environment=None, routes=None, prefix=(), **spec
+    ):
         """`routes` has the further settings of each service on a shared port."""
         self.port = port or free_port()
         common = {"port": self.port, "balancer": self.address, **spec}
         specs = [GatewaySpec(**{"service": name, **common, **own}) for name, own in (routes or {"Worker": {}}).items()]
         self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115 - the stack closes it
-        command = [sys.executable, "-c", WITH_PATIENCE.format(patience_s, files), *map(records.dumps, specs)]
+        command = [*prefix, sys.executable, "-c", WITH_PATIENCE.format(patience_s, files), *map(records.dumps, specs)]
         self.gateway = self.enter_context(
             subprocess.Popen(command, stderr=self._log, env=os.environ | (environment or {}))
         )
@@ -81,7 +84,10 @@ class GatewayPool(WebPool):
 
     def _listens(self):
         assert self.gateway.poll() is None, self.log
-        return any(each.status == "LISTEN" for each in psutil.Process(self.gateway.pid).net_connections())
+        return self.is_listening(self.gateway)
+
+    def is_listening(self, gateway):
+        return any(each.status == "LISTEN" for each in psutil.Process(gateway.pid).net_connections())
 
     @property
     def log(self):
@@ -108,6 +114,14 @@ def run_pool(members=1, *, service=None, **gateway):
     with GatewayPool(members, names=names, **{"is_http": True, **(service or {})}) as pool:
         yield pool.start_gateway(**gateway)
         assert "Traceback" not in pool.log
+
+
+def make_directories(home):
+    """Return a gateway's environment, and its balancer's settings, for a cluster whose directories are in `home`."""
+    (agents := home / "run" / "agents").mkdir(parents=True)
+    record = ActorSystemRecord(admin_port=1, root_address="", log_directory=str(home / "log"))
+    (home / "run" / "system.json").write_bytes(serialize_system_record(record))
+    return {"QUAESTOR_MEMBER": f"{agents}/Worker-gateway.json"}, {"directory": agents}
 
 
 @pytest.fixture

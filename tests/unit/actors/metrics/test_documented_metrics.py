@@ -28,7 +28,7 @@ HEAD = "| metric | type | meaning |\n|---|---|---|\n"
 CHAPTERS = {
     "Members": ("quaestor_member", "quaestor_probe_"),
     "Jobs": ("quaestor_job_",),
-    "Queues": ("quaestor_queue_",),
+    "Queues": ("quaestor_queue_", "quaestor_stored_"),
     "Balancer and registry": ("quaestor_discover_", "quaestor_registry_", "quaestor_etcd_"),
     "Groups": ("quaestor_peer_",),
     "Cluster and host": ("",),
@@ -52,7 +52,7 @@ def list_cluster_families() -> list[MetricFamily]:
     measurements = HostMeasurements(
         loads=[load],
         queues=[("Greeter", 1, 1.0)],
-        services=[{"service": "Greeter", "slots": (1, 2), "totals": (), "trouble": None}],
+        services=[{"service": "Greeter", "slots": (1, 2), "totals": (), "trouble": None, "stored": {}}],
         hosts=[HostView(name="a2", address="", state="joined", since=0, reason="")],
         usage_by_pid={each.pid: Usage(cpu_s=1, memory_bytes=1) for each in tree.members if each.pid},
         host_faults={"disk": ""},

@@ -42,7 +42,7 @@ LOCATIONS = (
 class Book:
     """A `Discovery` with two locations, which records the requests."""
 
-    take_slots = None
+    take_slots = ask_gateway = None
 
     def __init__(self) -> None:
         self.view = LiveView(has_complete_list=True)

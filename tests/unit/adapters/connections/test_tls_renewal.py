@@ -105,7 +105,7 @@ class Nowhere:
         return ()
 
     discover_top = discover
-    take_slots = None
+    take_slots = ask_gateway = None
 
 
 @pytest.fixture

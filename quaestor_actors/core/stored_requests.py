@@ -1,0 +1,241 @@
+"""The life of a stored request, and the writes that make each step of it last through a crash.
+
+A request has up to three files: its record, the request itself, and its answer. A file that a record needs is on the
+disk before that record, and goes after it. So the record decides, and any other file is a leftover. Times are seconds
+since the epoch.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
+from enum import StrEnum, auto
+from hashlib import sha256
+from http import HTTPStatus
+from typing import NamedTuple
+
+from quaestor_actors.core.gateway import GatewaySpec
+from quaestor_actors.util.data_classes import dataclass
+
+MAX_REQUESTS = 100_000
+"""Of one service on one host. The records of all are in memory."""
+RECORD_BYTES = 8_000
+"""What each request counts beside its body or its answer: the disk gives each file whole blocks."""
+
+
+class State(StrEnum):
+    WAITING = auto()
+    RUNNING = auto()
+    """A member may have got the request."""
+    DONE = auto()
+    FAILED = auto()
+    INTERRUPTED = auto()
+
+
+class Part(StrEnum):
+    RECORD = auto()
+    REQUEST = auto()
+    ANSWER = auto()
+
+
+class Step(StrEnum):
+    START = auto()
+    """The request has a slot. It is sent only after this step is on the disk."""
+    RETURN = auto()
+    """The member has not begun the request."""
+    INTERRUPT = auto()
+    """Nobody will learn what the member has done with the request."""
+    END = auto()
+    EXPIRE = auto()
+    DELETE = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """A member's answer, or with a `code` the error that the gateway gives in its place."""
+
+    status: int
+    code: str = ""
+    text: str = ""
+    file_bytes: int = 0
+    """Those of the answer's file."""
+
+
+DAMAGED = Outcome(status=HTTPStatus.INTERNAL_SERVER_ERROR, code="damaged", text="a file of the request is damaged")
+EXPIRED = Outcome(
+    status=HTTPStatus.GATEWAY_TIMEOUT, code="wait_timeout", text="no member has taken the request within keepSeconds"
+)
+_INTERRUPTED = Outcome(
+    status=HTTPStatus.BAD_GATEWAY,
+    code="interrupted",
+    text="the gateway has ended while a member had the request, so the request may have had its effect",
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StoredRequest:
+    """The record of a request. It has no credentials, so it can stay after the request's end."""
+
+    name: str
+    """That of its files: a digest of the secret in its location."""
+    id: str = ""
+    caller: str = ""
+    method: str = ""
+    """With the path, as the log of calls has it."""
+    size: int = 0
+    """That of its body."""
+    file_bytes: int = 0
+    """Those of the request's file."""
+    input: str = ""
+    """The digest by which a queue knows its repeats."""
+    key: str = ""
+    """The digest of its `Idempotency-Key`."""
+    location: str = ""
+    """Only with a `key`, because each repeat must get the same."""
+    is_background: bool = False
+    is_safe: bool = False
+    """Whether it may be sent twice."""
+    state: State
+    attempts: int = 0
+    accepted_at: float
+    started_at: float | None = None
+    ended_at: float | None = None
+    outcome: Outcome | None = None
+
+    def find_expiry(self, keep_s: float) -> float | None:
+        """Return when it ceases to wait, or else to be kept."""
+        return None if self.state is State.RUNNING else (self.ended_at or self.accepted_at) + keep_s
+
+
+class Save(NamedTuple):
+    request: StoredRequest
+
+
+class Erase(NamedTuple):
+    name: str
+    part: Part
+
+
+class Writes(NamedTuple):
+    record: Save | Erase
+    """A step has happened when this is on the disk."""
+    then: tuple[Erase, ...] = ()
+
+
+_PARTS = {
+    State.WAITING: (Part.RECORD, Part.REQUEST),
+    State.RUNNING: (Part.RECORD, Part.REQUEST, Part.ANSWER),
+    State.DONE: (Part.RECORD, Part.ANSWER),
+    State.FAILED: (Part.RECORD,),
+    State.INTERRUPTED: (Part.RECORD,),
+}
+
+
+def advance(
+    before: StoredRequest, step: Step, outcome: Outcome | None = None, *, keep_s: float, now: float
+) -> tuple[StoredRequest | None, Writes | None]:
+    """Return the request after a step, or None if it is gone. A step that does not fit the state has no writes."""
+    after = _take_step(before, step, outcome, keep_s, now)
+    if after is before:
+        return before, None
+    unneeded = (each for each in (Part.REQUEST, Part.ANSWER) if _needs(before, each) and not _needs(after, each))
+    record = Erase(before.name, Part.RECORD) if after is None else Save(after)
+    return after, Writes(record, tuple(Erase(before.name, each) for each in unneeded))
+
+
+def _take_step(
+    request: StoredRequest, step: Step, outcome: Outcome | None, keep_s: float, now: float
+) -> StoredRequest | None:
+    is_expired = (expiry := request.find_expiry(keep_s)) is not None and now >= expiry
+    match step, request.state:
+        case Step.START | Step.EXPIRE, State.WAITING if is_expired:
+            return _end(request, EXPIRED, now)
+        case Step.START, State.WAITING:
+            return replace(request, state=State.RUNNING, attempts=request.attempts + 1, started_at=now)
+        case Step.RETURN, State.RUNNING:
+            return replace(request, state=State.WAITING, attempts=request.attempts - 1, started_at=None)
+        case Step.INTERRUPT, State.RUNNING if request.is_safe:
+            return replace(request, state=State.WAITING, started_at=None)
+        case Step.INTERRUPT, State.RUNNING:
+            return replace(_end(request, _INTERRUPTED, now), state=State.INTERRUPTED)
+        case Step.END, State.RUNNING | State.WAITING if outcome and (outcome.code or request.state is State.RUNNING):
+            return _end(request, outcome, now)
+        case _:
+            return None if step is Step.DELETE or (step is Step.EXPIRE and is_expired) else request
+
+
+def _end(request: StoredRequest, outcome: Outcome, now: float) -> StoredRequest:
+    return replace(request, state=State.FAILED if outcome.code else State.DONE, outcome=outcome, ended_at=now)
+
+
+def _needs(request: StoredRequest | None, part: Part) -> bool:
+    return request is not None and part in _PARTS[request.state]
+
+
+def make_tag(text: str) -> str:
+    """Return a short name for a service or a host, which can stand in a location or in the name of a file."""
+    return sha256(text.encode(errors="replace")).hexdigest()[:8]
+
+
+def replace_damaged(name: str, *, written_at: float) -> StoredRequest:
+    """Return what stands for a record that cannot be read. Its request may have run, so it must never run."""
+    return _end(StoredRequest(name=name, state=State.WAITING, accepted_at=written_at), DAMAGED, written_at)
+
+
+class Lack(StrEnum):
+    """Why a new request is not accepted."""
+
+    QUOTA = "the stored requests have reached maxStoredMegabytes"
+    COUNT = f"{MAX_REQUESTS} requests are stored already"
+    LINE = "too many requests wait already"
+
+
+class Ledger:
+    """The records of one service on one host, as the disk has them. It changes in place."""
+
+    def __init__(self, requests: Iterable[StoredRequest]) -> None:
+        self.requests: dict[str, StoredRequest] = {}
+        self.names: dict[State, set[str]] = {each: set() for each in State}
+        self.by_key: dict[str, StoredRequest] = {}
+        self.bytes = self.answer_bytes = 0
+        self._lines = Counter[str]()
+        """The waiting requests of each caller, without its background requests."""
+        for each in requests:
+            self.put(each.name, each)
+
+    def put(self, name: str, request: StoredRequest | None) -> None:
+        if (before := self.requests.pop(name, None)) is not None:
+            self.names[before.state].remove(name)
+            self.by_key.pop(before.key, None)
+            self._count(before, -1)
+        if request is not None:
+            self.requests[name] = request
+            self.names[request.state].add(name)
+            if request.key:
+                self.by_key[request.key] = request
+            self._count(request, 1)
+
+    def find_lack(self, request: StoredRequest, spec: GatewaySpec) -> Lack | None:
+        if self.bytes + RECORD_BYTES + request.file_bytes > spec.max_stored_bytes:
+            return Lack.QUOTA
+        if len(self.requests) >= MAX_REQUESTS:
+            return Lack.COUNT
+        is_long = not request.is_background and self._lines[request.caller] >= spec.max_waiting_calls
+        return Lack.LINE if is_long else None
+
+    def list_expired(self, *, keep_s: float, now: float) -> list[str]:
+        return [name for name, each in self.requests.items() if (at := each.find_expiry(keep_s)) and now >= at]
+
+    def iter_leftovers(self, files: Iterable[tuple[str, Part]]) -> Iterator[Erase]:
+        """Yield the writes that a crash has left undone, and those that undo what it has cut short."""
+        return (Erase(name, part) for name, part in files if not _needs(self.requests.get(name), part))
+
+    def _count(self, request: StoredRequest, sign: int) -> None:
+        answer_bytes = 0 if request.outcome is None else request.outcome.file_bytes
+        self.answer_bytes += sign * answer_bytes
+        self.bytes += sign * (RECORD_BYTES + answer_bytes + request.file_bytes * _needs(request, Part.REQUEST))
+        if request.state is State.WAITING and not request.is_background:
+            self._lines[request.caller] += sign
+            if not self._lines[request.caller]:
+                del self._lines[request.caller]
