@@ -104,11 +104,14 @@ class Sign(StrEnum):
     SESSION = "has got 404 from one member for an id that another has given out"
     NO_ROOM = "has found no room on disk"
     STORE_FULL = "has found no room for stored requests"
+    STORE_AWAY = "has failed to use the directory of its stored requests"
 
     @property
     def remedy(self) -> str:
         if self is Sign.STORE_FULL:
             return "let clients DELETE the responses that they have, or make room; the gateway's log has the cause"
+        if self is Sign.STORE_AWAY:
+            return "requests with `Prefer: respond-async` may get 503 meanwhile; the gateway's log has the cause"
         if self is Sign.NO_ROOM:
             return "slow clients hold members meanwhile; the gateway's log has the directory and the cause"
         return (

@@ -151,6 +151,7 @@ class Store:
                     if self._failure != str(error):
                         log.warning("cannot keep the stored requests of %s: %s", self._spec.name, error)
                     self._failure = str(error)
+                    self._shared.signs.record(Sign.STORE_AWAY)
                 await asyncio.sleep(RECHECK_S if self.ledger is None and not self._failure else TICK_S)
 
     async def _ask_owner(self, question: Question) -> Reply | None:

@@ -281,6 +281,16 @@ def test__full_disk__refuses_new_requests__and_holds_an_answer_until_there_is_ro
         assert host.member.requests == ["/hold/0", "/waiting"]
 
 
+def test__unusable_directory__costs_only_stored_requests__until_it_is_mended(make_host):
+    host = make_host()
+    (host.home / "log").touch()
+    host.start()
+    assert (host.refuse("POST /", ASYNC), host.ask("POST /").status) == ((503, "store_away"), 200)
+    assert "cannot keep the stored requests of Worker: cannot create the directory" in host.log
+    (host.home / "log").unlink()
+    wait_until(lambda: host.ask("POST /", ASYNC).status == 202, what="the store")
+
+
 def test__expiry__ends_a_wait__and_later_erases_the_request(make_host):
     host = make_host().start(keep_s=1.0)
     running, waiting = host.hold(), host.submit("POST /never")
