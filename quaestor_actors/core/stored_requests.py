@@ -91,6 +91,8 @@ class StoredRequest:
     """The digest by which a queue knows its repeats."""
     key: str = ""
     """The digest of its `Idempotency-Key`."""
+    proof: str = ""
+    """A digest of the `input` and of all credentials. A repeat must have the same, to get the location."""
     location: str = ""
     """Only with a `key`, because each repeat must get the same."""
     is_background: bool = False
@@ -180,7 +182,7 @@ def make_tag(text: str) -> str:
 
 def replace_damaged(name: str, *, written_at: float) -> StoredRequest:
     """Return what stands for a record that cannot be read. Its request may have run, so it must never run."""
-    return _end(StoredRequest(name=name, state=State.WAITING, accepted_at=written_at), DAMAGED, written_at)
+    return _end(StoredRequest(name=name, state=State.RUNNING, attempts=1, accepted_at=written_at), DAMAGED, written_at)
 
 
 class Lack(StrEnum):

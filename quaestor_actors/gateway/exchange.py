@@ -96,14 +96,14 @@ class BaseExchange(ABC):
     def has_response(self) -> bool: ...
 
     @property
-    @abstractmethod
     def waited_s(self) -> float:
         """For how long members have waited for the caller to send or to read."""
+        return 0.0
 
     @property
-    @abstractmethod
     def is_behind(self) -> bool:
         """Whether the member waits for the caller to read."""
+        return False
 
     @abstractmethod
     def find_promise(self) -> str | None:

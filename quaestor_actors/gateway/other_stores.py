@@ -58,7 +58,7 @@ class OtherStores:
         A host that does not answer holds the request up only if it has made the `last_claim` for the key.
         """
         claim = f"{self._spec.balancer} {secrets.token_hex(4)}"
-        question = Question(verb=Verb.CLAIM, key=request.key, input=request.input, claim=claim)
+        question = Question(verb=Verb.CLAIM, key=request.key, proof=request.proof, claim=claim)
         claimant = last_claim.partition(" ")[0]
 
         async def ask(address: str) -> Reply | Refusal:

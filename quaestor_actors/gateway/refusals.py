@@ -63,6 +63,10 @@ def refuse_without_descriptor() -> Refusal:
     return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", text)
 
 
+def refuse_without_store(detail: str) -> Refusal:
+    return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "store_away", "the gateway cannot reach the stored requests", detail)
+
+
 def refuse_at_stop() -> Refusal:
     return Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "stopping", "the gateway stops")
 

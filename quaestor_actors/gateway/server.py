@@ -42,7 +42,7 @@ from quaestor_actors.gateway.router import Router
 from quaestor_actors.gateway.service import Service
 from quaestor_actors.gateway.signs import Signs
 from quaestor_actors.gateway.spool import Room
-from quaestor_actors.gateway.stored_routes import StoredRequests, answer_at_location
+from quaestor_actors.gateway.stored_routes import StoredRequests, answer_at_location, is_location
 from quaestor_actors.util.port_sockets import list_port_sockets, parse_ip_address
 from quaestor_actors.util.ports import resolve_addresses
 from quaestor_actors.worker.shared_port import route_to_successor
@@ -75,7 +75,7 @@ class Gateway:
         self._services: dict[str, Service] = {}
         for spec, lender in zip(specs, lenders, strict=True):
             shared, stored = self._share(spec, f" to {spec.name}" if len(specs) > 1 else ""), None
-            if spec.is_async and directory is not None:
+            if directory is not None:
                 stored = StoredRequests(shared, lender, watches[spec.scope], directory, self.is_ending.is_set)
             self._services[spec.name] = Service(shared, lender, stored)
         self.stored = {each.stored.tag: each.stored for each in self._services.values() if each.stored is not None}
@@ -107,7 +107,7 @@ class Gateway:
 
     async def _run(self, exchange: Exchange) -> web.StreamResponse:
         with closing(exchange):
-            if self.stored and exchange.path.startswith(LOCATION_PREFIX):
+            if self._is_for_store(exchange.path):
                 await answer_at_location(exchange, self.stored, has_room=self.connections.has_room())
             elif exchange.has_caller and (spec := await self._router.route(exchange, self._has_room_to_search)):
                 service = self._services[spec.name]
@@ -118,6 +118,10 @@ class Gateway:
             if (response := await exchange.finish()).keep_alive is not False:
                 self._kept_at = time.monotonic()
             return response
+
+    def _is_for_store(self, path: str) -> bool:
+        """Also without `async`, no member may get a location: another host may have the key already."""
+        return LOCATION_PREFIX in path and (is_location(path) or any(each.is_async for each in self._specs))
 
     def _has_room_to_search(self) -> bool:
         return self._has_room(len(self._router.searching), self._unrouted)
@@ -198,9 +202,7 @@ async def serve(specs: Sequence[GatewaySpec]) -> None:
         gateway = Gateway(specs, watches)
         listener = await _listen(gateway.connections, first)
         async with asyncio.TaskGroup() as tasks:
-            chores = [
-                tasks.create_task(part.run()) for each in gateway.stored.values() for part in (each.store, each.calls)
-            ]
+            chores = [tasks.create_task(each.run()) for each in gateway.stored.values()]
             await _serve_until_end(gateway, listener, first.port)
             for each in chores:
                 each.cancel()

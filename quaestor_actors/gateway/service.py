@@ -25,8 +25,9 @@ class Service:
             return
         self.connections += 1
         try:
-            if self.stored is not None and (preferences := headers.read_preferences(exchange.request)).wants_async:
-                await self.stored.submit(exchange, preferences.wait_s, has_room=has_room)
+            stored = self.stored if self.shared.spec.is_async else None
+            if stored is not None and (preferences := headers.read_preferences(exchange.request)).wants_async:
+                await stored.submit(exchange, preferences.wait_s, has_room=has_room)
             else:
                 await self._call(exchange, has_room=has_room)
         finally:

@@ -47,9 +47,10 @@ from quaestor_actors.core.stored_requests import (
 from quaestor_actors.errors import OperationError
 from quaestor_actors.gateway.disk import finish, on_disk
 from quaestor_actors.gateway.exchange import Shared
-from quaestor_actors.gateway.refusals import Refusal
+from quaestor_actors.gateway.refusals import Refusal, refuse_without_store
 from quaestor_actors.gateway.spool import LOG_INTERVAL_S, check_disk
 from quaestor_actors.util import records
+from quaestor_actors.util.bounded import read_with_timeout
 from quaestor_actors.util.recently_used import RecentlyUsed
 
 TICK_S = 0.5
@@ -64,7 +65,7 @@ START_SPARE_SHARE = 0.5
 """Of the space that stays free on a disk. Requests start while so much is left, so that a full store can empty."""
 
 KEY_IN_USE = Outcome(
-    status=HTTPStatus.SERVICE_UNAVAILABLE, code="key_in_use", text="a request with this Idempotency-Key is under way"
+    status=HTTPStatus.SERVICE_UNAVAILABLE, code="key_in_use", text="several hosts have got this Idempotency-Key at once"
 )
 _KEY_REUSED = Outcome(
     status=HTTPStatus.UNPROCESSABLE_ENTITY, code="key_reused", text="another request has this Idempotency-Key"
@@ -97,7 +98,8 @@ class Store:
         self._writing = asyncio.Lock()
         self._claims = RecentlyUsed[str, str](MAX_CLAIMS)
         self._changes: dict[str, set[asyncio.Event]] = {}
-        self._is_located, self._has_disk_room, self._failure = False, False, ""
+        self._is_open, self._has_disk_room = False, False
+        self._failure = "" if self._spec.is_async else "the service lacks `async: true` on this host"
         self._handed_over_at = self._searched_at = self._logged_at = -math.inf
 
     # For any gateway
@@ -107,8 +109,7 @@ class Store:
         until = monotonic() + TIMEOUT_S
         while (reply := await self._ask_owner(question)) is None:
             if self._failure or monotonic() > until:
-                text = "the gateway cannot reach its stored requests"
-                raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "store_away", text, self._failure)
+                raise refuse_without_store(self._failure or "their owner does not answer")
             await asyncio.sleep(RECHECK_S)
         if reply.refusal is not None:
             raise Refusal.of(reply.refusal)
@@ -140,6 +141,19 @@ class Store:
             self._has_disk_room and self.ledger is not None and self.ledger.answer_bytes < self._spec.max_stored_bytes
         )
 
+    async def open(self) -> None:
+        """Without `async`, return only when another gateway has accepted requests, which this one must finish."""
+        # The launcher publishes it a moment after its start.
+        while (record := read_system_record(self._runtime)) is None or record.log_directory is None:  # noqa: ASYNC110 - a file
+            await asyncio.sleep(TICK_S)
+        self.files, is_needed = StoredFiles(Path(record.log_directory), self._spec.name), self._spec.is_async
+        with suppress(OSError):
+            is_needed = is_needed or await on_disk(read_with_timeout, self.files.directory, self.files.directory.is_dir)
+        # A successor may turn the key on, and be rolled back.
+        while not is_needed and self._socket.read_counts() is None:  # noqa: ASYNC110 - a file
+            await asyncio.sleep(SUCCESSOR_S)
+        self._is_open, self._failure = True, ""
+
     async def run(self) -> None:
         """Become the owner when that is possible, and then do its chores. A cancellation gives the store up."""
         async with self._ownership:
@@ -157,17 +171,12 @@ class Store:
     async def _ask_owner(self, question: Question) -> Reply | None:
         if self.ledger is not None:
             return await self._answer(question)
-        if self._is_located:
+        if self._is_open:
             with suppress(OSError):
                 return decode_reply(await on_disk(self._socket.ask, question))
         return None
 
     async def _take_over(self) -> None:
-        if not self._is_located:
-            # The launcher publishes it a moment after its start.
-            if (record := read_system_record(self._runtime)) is None or record.log_directory is None:
-                return
-            self.files, self._is_located = StoredFiles(Path(record.log_directory), self._spec.name), True
         if not self._is_ending():
             await self._ask_owner(Question(verb=Verb.HAND_OVER))
         if monotonic() < self._handed_over_at + SUCCESSOR_S or (lock := await on_disk(self.files.lock)) is None:
@@ -194,6 +203,11 @@ class Store:
         self.ledger, self._server, self.counts = None, None, {}
 
     async def _tend(self, ledger: Ledger) -> None:
+        if not await on_disk(self.files.is_there):
+            log.warning("%s has been removed, with its stored requests", self.files.directory)
+            async with self._writing:
+                await self._ownership.aclose()
+            return
         self._has_disk_room = await self._check_room(ledger)
         async with self._writing:
             for name in list(ledger.names[State.RUNNING]) if ledger is self.ledger else ():
@@ -276,7 +290,7 @@ class Store:
                     if question.key not in ledger.by_key and question.claim:
                         self._claims.pop(question.key, None)
                         self._claims.use(question.key, lambda: question.claim)
-                    return self._find_repeat(ledger, question.key, question.input)
+                    return self._find_repeat(ledger, question.key, question.proof)
                 case Question(verb=Verb.HAND_OVER) if self._is_ending():
                     self._handed_over_at = monotonic()
                     await self._ownership.aclose()
@@ -287,7 +301,7 @@ class Store:
         if request.name in ledger.requests:
             return self._describe(ledger.requests[request.name])
         if request.key in ledger.by_key:
-            return self._find_repeat(ledger, request.key, request.input)
+            return self._find_repeat(ledger, request.key, request.proof)
         if self._claims.get(request.key, claim) != claim:
             return Reply(refusal=KEY_IN_USE)
         if (lack := await self._find_lack(ledger, request, unwritten=0)) is not None:
@@ -305,9 +319,9 @@ class Store:
             return self.explain_lack(error)
         return None if lack is None else self.explain_lack(lack)
 
-    def _find_repeat(self, ledger: Ledger, key: str, digest: str) -> Reply:
+    def _find_repeat(self, ledger: Ledger, key: str, proof: str) -> Reply:
         known = ledger.by_key.get(key)
-        return self._describe(known) if known is None or known.input == digest else Reply(refusal=_KEY_REUSED)
+        return self._describe(known) if known is None or known.proof == proof else Reply(refusal=_KEY_REUSED)
 
     async def _advance(self, ledger: Ledger, name: str, step: Step, outcome: Outcome | None = None) -> bool:
         """Return whether the step has changed the request."""

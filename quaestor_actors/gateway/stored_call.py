@@ -7,6 +7,7 @@ import logging
 import math
 import os
 import time
+from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -43,13 +44,15 @@ from quaestor_actors.gateway.exchange import BaseExchange, Shared
 from quaestor_actors.gateway.member_connection import MemberConnection
 from quaestor_actors.gateway.queued_call import Call, refuse_bad_input
 from quaestor_actors.gateway.refusals import Refusal
-from quaestor_actors.gateway.spool import SMALL_BYTES, Waits
+from quaestor_actors.gateway.spool import SMALL_BYTES
 from quaestor_actors.gateway.store import TICK_S, Store
 
 BATCH = 20
 """So many requests enter the queue in one turn of the event loop."""
 PAUSE_S = 5.0
 """After a request could not start, none tries for so long."""
+MAX_UNWRITTEN_BYTES = 50_000_000
+"""So much of an answer waits in memory while the disk is full."""
 MAX_AGE_S = 2_000_000.0
 """The queue counts a call's age in milliseconds, with 32 bits."""
 
@@ -239,35 +242,26 @@ class StoredExchange(BaseExchange):
         self._store, self._name, self._request_file, self._promised = store, request.name, file, head.promised
         self._outcome: Outcome | None = None
         self._file: BinaryIO | None = None
-        self._unwritten, self._written, self._waits, self._is_behind = bytearray(), 0, Waits(), False
+        self._unwritten, self._size, self._written = deque[bytes](), 0, 0
 
     @property
     def has_response(self) -> bool:
         return self._outcome is not None
 
-    @property
-    def waited_s(self) -> float:
-        return self._waits.measure_s()
-
-    @property
-    def is_behind(self) -> bool:
-        return self._is_behind
-
     async def relay(self, member: MemberConnection, on_piece: Callable[[], None] = lambda: None) -> None:
+        """No member waits for a full disk, because other calls may need its slot."""
         fields = list_fields(headers.build_response_headers(member.headers))
         self._outcome = Outcome(status=member.status)
-        self._unwritten += encode_head(AnswerHead(reason=member.reason, fields=fields))
+        self._append(encode_head(AnswerHead(reason=member.reason, fields=fields)))
         while piece := await member.read():
             on_piece()
-            self._unwritten += piece
-            if self._written + len(self._unwritten) > self.shared.spec.max_stored_bytes:
-                raise _refuse_answer("the response is larger than maxStoredMegabytes")
-            if len(self._unwritten) > SMALL_BYTES and not member.is_complete:
-                await self._write()
+            self._append(piece)
+            if self._size - self._written > SMALL_BYTES:
+                error = await on_disk(self._write)
+                if error is not None and self._size - self._written > MAX_UNWRITTEN_BYTES:
+                    raise _refuse_answer(self._store.explain_lack(error).text)
 
     def refuse(self, refusal: Refusal) -> None:
-        if refusal.code == "slow_caller":
-            refusal = _refuse_answer("the disk has had no room for the response for half of maxCallSeconds")
         if refusal.detail:
             self._log(str(refusal.status.value), refusal.detail)
         self._outcome = refusal.outcome
@@ -276,13 +270,15 @@ class StoredExchange(BaseExchange):
         """Return how the request has ended, when the disk has its answer."""
         if self._outcome is None or self._outcome.code:
             return self._outcome
-        await self._write()
+        while self.has_caller and (lack := await on_disk(self._write)):
+            self._store.explain_lack(lack)
+            await asyncio.sleep(TICK_S)
         try:
             if self._file is not None:
                 await on_disk(self._store.files.sync, self._file)
         except OSError as error:
             # The kernel has dropped what it could not write.
-            return _refuse_answer(f"the response could not be written: {error.strerror}").outcome
+            return _refuse_answer(self._store.explain_lack(error).text).outcome
         return Outcome(status=self._outcome.status, file_bytes=self._written)
 
     def close(self) -> None:
@@ -295,19 +291,18 @@ class StoredExchange(BaseExchange):
     def build_fields(self) -> CIMultiDict[str]:
         return CIMultiDict(self.headers.items())
 
-    async def _write(self) -> None:
-        """Wait out a full disk."""
-        data, self._unwritten, self._is_behind = bytes(self._unwritten), bytearray(), True
-        with self._waits:
-            while self.has_caller and (error := await on_disk(self._try_to_write, data)):
-                self._store.explain_lack(error)
-                await asyncio.sleep(TICK_S)
-        self._written, self._is_behind = self._written + len(data), False
+    def _append(self, piece: bytes) -> None:
+        self._unwritten.append(piece)
+        self._size += len(piece)
+        if self._size > self.shared.spec.max_stored_bytes:
+            raise _refuse_answer("the response is larger than maxStoredMegabytes")
 
-    def _try_to_write(self, data: bytes) -> OSError | None:
+    def _write(self) -> OSError | None:
         try:
             self._file = self._file or self._store.files.create(self._name, Part.ANSWER)
-            stored_files.write(self._file, data, self._written)
+            while self._unwritten:
+                stored_files.write(self._file, self._unwritten[0], self._written)
+                self._written += len(self._unwritten.popleft())
         except OSError as error:
             return error
         return None

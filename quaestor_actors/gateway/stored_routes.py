@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import secrets
 import time
@@ -30,7 +31,7 @@ from quaestor_actors.gateway.disk import finish, on_disk
 from quaestor_actors.gateway.exchange import LOCATION_PREFIX, Exchange, Shared
 from quaestor_actors.gateway.other_stores import OtherStores
 from quaestor_actors.gateway.queued_call import is_safe_to_repeat
-from quaestor_actors.gateway.refusals import Refusal, make_json, refuse_without_descriptor
+from quaestor_actors.gateway.refusals import Refusal, make_json, refuse_without_descriptor, refuse_without_store
 from quaestor_actors.gateway.spool import check_disk
 from quaestor_actors.gateway.store import KEY_IN_USE, Store, name_files
 from quaestor_actors.gateway.stored_call import StoredCalls, list_fields
@@ -39,8 +40,12 @@ from quaestor_actors.util import records
 RECHECK_S = 0.5
 """So often, a caller that waits has the place, or the state at another host, looked up."""
 PREFLIGHT_S = 3_600
+KEPT_HEADER = "Quaestor-Location"
+"""In an answer that has come within the wait, and is kept for the repeats of its request."""
 
-_PATH = re.compile(rf"{LOCATION_PREFIX}([0-9a-f]{{8}})([0-9a-f]{{8}})([0-9a-f]{{32}})(/response)?")
+_PATH = re.compile(rf"{LOCATION_PREFIX}([0-9a-f]{{8}})([0-9a-f]{{8}})([0-9a-f]{{32}})(/response)?\Z")
+"""It may follow a prefix, because clients append a location to their base URL."""
+_CREDENTIAL = re.compile("auth|cookie|key|secret|session|token|user")
 _READING = hdrs.METH_GET, hdrs.METH_HEAD
 _HERE = ""
 """In the place of the address of another host's balancer."""
@@ -64,14 +69,20 @@ class _Found(NamedTuple):
     reply: Reply
 
 
+def is_location(path: str) -> bool:
+    return _PATH.search(path) is not None
+
+
 async def answer_at_location(exchange: Exchange, services: Mapping[str, StoredRequests], *, has_room: bool) -> None:
     """`services` are those of the port, by their tags. Without `has_room` for its connection, no caller waits."""
-    request, match = exchange.request, _PATH.fullmatch(exchange.path)
+    request, match = exchange.request, _PATH.search(exchange.path)
     with exchange.refusing():
         if cors.is_preflight(request):
             exchange.answer(cors.allow(request, max_age_s=PREFLIGHT_S))
-        elif match is None or match[1] not in services:
+        elif match is None:
             raise _refuse_unknown()
+        elif match[1] not in services:
+            raise refuse_without_store("the request's service is not on this port")
         elif request.method not in (allowed := _READING if match[4] else (*_READING, hdrs.METH_DELETE)):
             names = ", ".join(allowed)
             raise Refusal(HTTPStatus.METHOD_NOT_ALLOWED, "method_not_allowed", f"use one of {names}", allowed=names)
@@ -100,6 +111,12 @@ class StoredRequests:
         """It is 0 only when `status` says so, too."""
         return max(len(self.calls.running), self.store.counts.get(State.RUNNING, 0))
 
+    async def run(self) -> None:
+        await self.store.open()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self.store.run())
+            tasks.create_task(self.calls.run())
+
     # A new request
 
     async def submit(self, exchange: Exchange, wait_s: float, *, has_room: bool) -> None:
@@ -117,7 +134,7 @@ class StoredRequests:
             try:
                 found = await self._wait(await self._find(location, Verb.SHOW), wait_s, until_end=True)
                 if wait_s and found.request.outcome is not None:
-                    await self._respond(exchange, found)
+                    await self._respond(exchange, found, {KEPT_HEADER: location.path} if request.key else {})
             except Refusal:
                 if exchange.response is not None:
                     raise
@@ -156,7 +173,7 @@ class StoredRequests:
             is_new = first.request is None and first.lack is None
             request = await self._receive(exchange, request, written if is_new else None)
             if first.request is not None:
-                reply = await self.store.ask(Question(verb=Verb.CLAIM, key=request.key, input=request.input))
+                reply = await self.store.ask(Question(verb=Verb.CLAIM, key=request.key, proof=request.proof))
             else:
                 reply = (await self._others.claim(request, first.claim) if key else None) or Reply()
             if reply.request is None and is_new:
@@ -190,8 +207,8 @@ class StoredRequests:
                 await on_disk(files.sync, file)
         except OSError as error:
             raise upload.fault or Refusal.of(self.store.explain_lack(error)) from error
-        is_safe, digest = is_safe_to_repeat(exchange), upload.input.hex()
-        return replace(request, size=size, file_bytes=len(head) + size, input=digest, is_safe=is_safe)
+        request = replace(request, size=size, file_bytes=len(head) + size, is_safe=is_safe_to_repeat(exchange))
+        return replace(request, input=upload.input.hex(), proof=request.key and _build_proof(exchange))
 
     async def _accept(self, request: StoredRequest, claim: str, written: AsyncExitStack) -> Reply:
         async with written:
@@ -212,7 +229,7 @@ class StoredRequests:
             return
         found = await self._wait(await self._find(location, Verb.SHOW), wait_s, until_end=wants_response)
         if wants_response:
-            await self._respond(exchange, found)
+            await self._respond(exchange, found, {})
         else:
             exchange.answer(_show(exchange, found, HTTPStatus.OK))
 
@@ -227,6 +244,8 @@ class StoredRequests:
             else:
                 if reply.request is not None:
                     return _Found(location, host, reply.request, reply)
+        if away is None and location.host not in self._hosts and not self._spec.is_async:
+            raise refuse_without_store("without `async: true`, a gateway asks no other host")
         raise away or _refuse_unknown()
 
     async def _ask(self, host: str, question: Question) -> Reply:
@@ -243,8 +262,8 @@ class StoredRequests:
                 break
         return found
 
-    async def _respond(self, exchange: Exchange, found: _Found) -> None:
-        """Give the answer that the caller would have got, had it stayed."""
+    async def _respond(self, exchange: Exchange, found: _Found, added: Mapping[str, str]) -> None:
+        """Give the answer that the caller would have got, had it stayed, with some `added` headers."""
         request, outcome = found.request, found.request.outcome
         if outcome is None:
             refusal = Refusal(HTTPStatus.CONFLICT, "no_response_yet", f"the request is {request.state}")
@@ -254,7 +273,8 @@ class StoredRequests:
         exchange.id = request.id or exchange.id
         exchange.measure = lambda: (started_at - request.accepted_at, (request.ended_at or 0.0) - started_at)
         if outcome.code:
-            exchange.answer(Refusal.of(outcome).render(exchange.request, queue_s=0.0))
+            (failure := Refusal.of(outcome).render(exchange.request, queue_s=0.0)).headers.update(added)
+            exchange.answer(failure)
             return
         pieces = self._iter_answer(found, outcome.file_bytes)
         line, _, rest = (await anext(pieces)).partition(b"\n")
@@ -263,6 +283,7 @@ class StoredRequests:
         except records.DAMAGED as error:
             raise Refusal.of(DAMAGED) from error
         response = web.StreamResponse(status=outcome.status, reason=head.reason, headers=CIMultiDict(head.fields))
+        response.headers.update(added)
         response.content_length = outcome.file_bytes - len(line) - 1
         unsent = [rest] if rest else []
 
@@ -290,6 +311,14 @@ def _build_head(exchange: Exchange) -> RequestHead:
         fields[headers.PREFER] = others
     promised = exchange.find_promise()
     return RequestHead(method=exchange.method, target=exchange.target, fields=list_fields(fields), promised=promised)
+
+
+def _build_proof(exchange: Exchange) -> str:
+    """Other headers may change with each try, such as those for tracing."""
+    named = (exchange.shared.spec.caller_header or "").lower()
+    fields = ((name.lower(), value) for name, value in exchange.headers.items())
+    credentials = sorted(each for each in fields if each[0] == named or _CREDENTIAL.search(each[0]))
+    return sha256(exchange.upload.input + ascii(credentials).encode()).hexdigest()
 
 
 async def _iter_body(exchange: Exchange) -> AsyncIterator[bytes]:

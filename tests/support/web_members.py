@@ -132,6 +132,10 @@ class _Handler(BaseHTTPRequestHandler):
         allowed = "Access-Control-Allow-Origin: http://good\r\nAccess-Control-Allow-Headers: Content-Type"
         self.wfile.write(f"HTTP/1.1 200 OK\r\n{allowed}\r\nContent-Length: 0\r\n\r\n".encode())
 
+    def answer_later(self):
+        self.server.released.wait(PATIENCE_S)
+        self.answer_zeros()
+
     def answer_zeros(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
         for _ in range(int(self.path.rpartition("/")[2])):

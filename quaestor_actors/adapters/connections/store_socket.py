@@ -52,7 +52,7 @@ class Question:
     secret: str = ""
     offset: int = 0
     key: str = ""
-    input: str = ""
+    proof: str = ""
     claim: str = ""
     """The address of a host's balancer, a blank, and a random text. For ACCEPT, the one that ADMIT has replied."""
     request: StoredRequest | None = None

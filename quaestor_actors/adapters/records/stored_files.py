@@ -77,6 +77,14 @@ class StoredFiles:
                 sync_directory(make_private_directory(each, variables="QUAESTOR_LOG_DIR").parent)
         return _lock(_open(self.directory / "lock", os.O_CREAT | os.O_RDWR))
 
+    def is_there(self) -> bool:
+        """Return False if the directory has been removed since `lock`."""
+        try:
+            (self.directory / "lock").stat()
+        except FileNotFoundError:
+            return False
+        return True
+
     def load(self) -> Ledger:
         """Read all records, and erase what no record needs. That needs the `lock`."""
         names = os.listdir(self.directory)  # noqa: PTH208 - pathlib would double the time of a start

@@ -149,7 +149,9 @@ def join(*, text: str, directory: Path, no_start: bool, timeout_s: float) -> Non
 @click.command()
 @click.argument("host", metavar="NAME", callback=_validate_name)
 @click.option(
-    "--force", is_flag=True, help="Drain it as `hosts drain --force` does. etcd must still keep its majority."
+    "--force",
+    is_flag=True,
+    help="Drain it as `hosts drain --force` does, and lose its stored requests. etcd must still keep its majority.",
 )
 @_timeout_option
 @cluster_option

@@ -100,6 +100,16 @@ def undrain_host(cluster: RunningCluster, run: CommandRun, name: str, *, by: str
         run.report(f"{host or 'this machine'} is no longer drained")
 
 
+def list_stored(cluster: RunningCluster, host: str) -> list[str]:
+    """Say what lies on a host. If it does not answer, the other hosts tell which services store requests."""
+    _, answers = cluster.ask_hosts(LoadsRequest(request_id=""))
+    if host in answers and answers[host].is_complete:
+        counts = ((each["service"], describe_stored(each.get("stored", {}))) for each in answers[host].services)
+        return [f"{host} has stored requests of {service} ({text})" for service, text in counts if text]
+    services = {each["service"] for reply in answers.values() for each in reply.services if "stored" in each}
+    return [f"{host} does not say whether it has stored requests of {each}" for each in sorted(services)]
+
+
 class _Drain:
     def __init__(self, cluster: RunningCluster, run: CommandRun, host: str, *, force: bool, is_removal: bool) -> None:
         self._cluster, self._run = cluster, run
@@ -136,18 +146,9 @@ class _Drain:
             undo = format_advised_command("hosts", "undrain", host)
             raise OperationError(f"{host} is drained, but must not be switched off: {objections}; `{undo}` undoes it")
         result = f", but {objections}" if objections else "" if self._is_removal else ", and may be switched off"
-        for each in self._list_stored():
+        for each in () if self._is_removal else list_stored(self._cluster, host):
             run.report(f"{each}; none starts until it is undrained, and clients get 503 for them while it is off")
         run.report(f"{host} is drained{result}")
-
-    def _list_stored(self) -> list[str]:
-        _, answers = self._cluster.ask_hosts({self._host: LoadsRequest(request_id="")})
-        reports = answers[self._host].services if self._host in answers else ()
-        return [
-            f"{self._host} has stored requests of {each['service']} ({counts})"
-            for each in reports
-            if (counts := describe_stored(each.get("stored", {})))
-        ]
 
     def _wait(self, list_blockers: Callable[[HostsSnapshot], Iterable[str]]) -> HostsSnapshot:
         def check(hosts: HostsSnapshot) -> Iterable[str]:
@@ -165,8 +166,7 @@ class _Drain:
             nonlocal first_at
             if blockers := list(_check_actors(hosts)) or self._announce(hosts):
                 return blockers
-            lost = [f"{each}, which would be lost" for each in self._list_stored()] if self._is_removal else []
-            found[:] = filter(None, (self._check_etcd(hosts), *find_objections(hosts, self._groups), *lost))
+            found[:] = filter(None, (self._check_etcd(hosts), *find_objections(hosts, self._groups)))
             first_at = first_at or time.monotonic()
             timeout_s = 0.0 if self._force and not self._is_etcd_down else OBJECTION_TIMEOUT_S
             is_final = time.monotonic() >= min(first_at + timeout_s, self._run.deadline)

@@ -14,7 +14,7 @@ from quaestor_actors.core.hosts.near_names import format_name_list
 from quaestor_actors.core.hosts.removal import explain_refused_removal
 from quaestor_actors.core.states import HostConnectionState
 from quaestor_actors.errors import ConflictError
-from quaestor_actors.operations.actions.host_drain import drain_host
+from quaestor_actors.operations.actions.host_drain import drain_host, list_stored
 from quaestor_actors.operations.actions.host_list import (
     HostListChange,
     ask_launcher,
@@ -35,7 +35,8 @@ ELECTION_TIMEOUT_S: Final = 6.0
 def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: bool) -> None:
     """Drain a host, take it out of etcd, stop it, and take it off the lists of the others.
 
-    It stays listed until the last step, so that calling this again continues. `force` is that of `drain_host`.
+    It stays listed until the last step, so that calling this again continues. `force` is that of `drain_host`, and
+    also gives up the host's stored requests.
 
     Raises:
         ConflictError: the removal is refused.
@@ -52,10 +53,13 @@ def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: b
     change = HostListChange(cluster=cluster, edit=HostListEdit(removed=(name,)), subject=name, run=run)
     change.check()
     voters = _require_majority(cluster, name)
+    _require_no_stored(cluster, name, force=force)
     if is_running := _is_running(cluster, name):
         if not _has_left_etcd(host, voters):
             drain_host(cluster, run, name, force=force, is_removal=True)
             _require_majority(cluster, name)
+            # Its gateway accepts requests during the drain.
+            _require_no_stored(cluster, name, force=force)
         ask_launcher(cluster, name, LeaveRequest(request_id="", by=by))
     run.wait(cluster, lambda: _remove_from_etcd(cluster, name, run))
     if is_running:
@@ -72,6 +76,14 @@ def remove_host(cluster: RunningCluster, name: str, run: CommandRun, *, force: b
         f"{name} is removed. If it has ever joined, it has the cookie until a `quaestor hosts rotate-cookie` "
         "that begins from now on"
     )
+
+
+def _require_no_stored(cluster: RunningCluster, name: str, *, force: bool) -> None:
+    if not force and (stored := list_stored(cluster, name)):
+        raise ConflictError(
+            f"{'; '.join(stored)}, so it is not removed. Let it run without new requests until they are deleted or "
+            "have expired, or add --force to lose them"
+        )
 
 
 def _report_unlisted(cluster: RunningCluster, name: str, hosts: list[str], run: CommandRun) -> None:

@@ -45,5 +45,5 @@ def test__request__is_left_and_fetched__by_curl_python_and_a_browser(reader, tmp
             for pid in members:
                 os.kill(pid, signal.SIGCONT)
         expect(page.locator("output")).to_contain_text("hello world")
-    (_, calls), _ = follow(rest, reader, folder=app, given=given)
+    (_, calls), *_ = follow(rest, reader, folder=app, given=given)
     assert "STORED" in calls

@@ -90,6 +90,7 @@ def test__requests__are_shown__outlast_a_drain_and_a_power_cut__and_any_host_ans
 
     host.cut_power()
     assert {ask(other, "GET", each)[0] for each in locations} == {503}
+    assert "a2 does not say whether it has stored requests of W" in other.run("hosts", "remove", "a2").stderr
     hold.unlink()
     host.launch()
     wait_until(lambda: ask(other, "GET", f"{locations[3]}/response", "wait=10") == (200, "/3"), what="the last answer")

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 from hypothesis import settings
 from hypothesis import strategies as st
-from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
+from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 from support.profiles import examples
 
 from quaestor_actors.core.gateway import GatewaySpec
@@ -27,9 +27,10 @@ from quaestor_actors.core.stored_requests import (
 )
 
 KEEP_S = 100
-CRASHES = st.none() | st.none() | st.tuples(st.integers(0, 4), st.booleans())
+CRASHES = st.sampled_from([None] * 16 + [(writes, is_cut) for writes in range(4) for is_cut in (False, True)])
 """After how many writes, and whether the power is cut."""
-NAMES = st.sampled_from("abc")
+NAMES = st.sampled_from("ac")
+"""The request `c` is safe to send twice."""
 
 
 class CrashError(Exception):
@@ -41,7 +42,7 @@ class Host(RuleBasedStateMachine):
         super().__init__()
         self.files, self.synced, self.ledger = {}, {}, Ledger([])
         self.now, self.writes_left = 1.0, math.inf
-        self.used, self.accepted, self.at_member = set(), {}, set()
+        self.accepted, self.at_member = {}, set()
         """`accepted` has the earliest time at which each may be gone."""
         self.begun, self.answered = Counter(), set()
 
@@ -99,16 +100,14 @@ class Host(RuleBasedStateMachine):
             for name in sorted(self.ledger.names[State.RUNNING]):
                 self.step(name, Step.INTERRUPT)
 
-    @rule(name=NAMES, crash=CRASHES)
-    def submit(self, name, crash):
-        """The request `c` is safe to send twice."""
-        if name not in self.used:
-            self.used.add(name)
+    @initialize(crashes=st.tuples(CRASHES, CRASHES))
+    def submit(self, crashes):
+        for name, crash in zip("ac", crashes, strict=True):
             request = StoredRequest(name=name, key=name, is_safe=name == "c", state=State.WAITING, accepted_at=self.now)
             with self.acting(crash):
                 self.write((name, Part.REQUEST), "credentials", is_synced=True)
                 self.perform(name, request, Writes(Save(request)))
-                self.accepted[name] = self.now + 2 * KEEP_S
+                self.accepted[name] = math.inf
 
     @rule(name=NAMES, is_begun=st.booleans(), crash=CRASHES)
     def start(self, name, is_begun, crash):
@@ -128,8 +127,6 @@ class Host(RuleBasedStateMachine):
             if name in self.at_member:
                 self.at_member.remove(name)
                 self.write((name, Part.ANSWER), "answer", is_synced=True)
-                if name in self.accepted:
-                    self.accepted[name] = self.now + KEEP_S
                 if self.step(name, Step.END, Outcome(status=200, code=code, file_bytes=not code)) is State.DONE:
                     self.answered.add(name)
                 else:
@@ -154,9 +151,10 @@ class Host(RuleBasedStateMachine):
     def no_request_is_lost(self):
         for name, kept_until in self.accepted.items():
             request = self.synced.get((name, Part.RECORD))
+            if request is not None and request.ended_at is not None:
+                self.accepted[name] = request.ended_at + KEEP_S
             if request is None:
-                # An interrupted one has ended at some time after it was accepted.
-                assert self.now >= kept_until - KEEP_S * (name not in self.answered)
+                assert self.now >= kept_until
             elif request.state is State.DONE or name in self.answered:
                 assert (request.state, self.synced[name, Part.ANSWER]) == (State.DONE, "answer")
             elif request.outcome is None:
@@ -164,7 +162,7 @@ class Host(RuleBasedStateMachine):
 
     @invariant()
     def no_request_runs_twice_in_silence(self):
-        assert max(self.begun["a"], self.begun["b"]) <= 1
+        assert self.begun["a"] <= 1
         for name, count in self.begun.items():
             assert (request := self.synced.get((name, Part.RECORD))) is None or request.attempts >= count
 
@@ -183,7 +181,7 @@ class Host(RuleBasedStateMachine):
 
 
 TestHost = Host.TestCase
-TestHost.settings = settings(max_examples=examples(1_000), stateful_step_count=25)
+TestHost.settings = settings(max_examples=examples(5_000), stateful_step_count=12)
 
 
 def test__count_of_requests__has_a_limit():

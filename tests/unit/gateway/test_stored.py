@@ -31,7 +31,9 @@ class Host(GatewayPool):
         self.directory, self.member = StoredFiles(home / "log", "Worker").directory, self.members[0]
 
     def start(self, **spec):
-        return self.start_gateway(port=getattr(self, "port", None), environment=self.environment, is_async=True, **spec)
+        return self.start_gateway(
+            port=getattr(self, "port", None), environment=self.environment, **{"is_async": True, **spec}
+        )
 
     def ask(self, line, *headers, **options):
         with closing(Caller(self.port, options.pop("source", "127.0.0.1"))) as caller:
@@ -141,6 +143,35 @@ def test__without_the_key__the_header_and_the_path_reach_the_member(pool):
     assert (seen["target"], seen["headers"]["Prefer"]) == ("/_quaestor/requests/x", "respond-async")
 
 
+@pytest.mark.parametrize("is_rolled_back", [True, False])
+@pytest.mark.long
+def test__gateway_without_the_key__finishes_the_accepted_requests__and_gives_no_location_to_a_member(
+    make_host, is_rolled_back
+):
+    host = make_host()
+    if is_rolled_back:
+        port = host.start(is_async=False).port
+        del host.port
+    host.start().hold()
+    accepted = host.submit("POST /waiting")
+    wait_until(host.count, what="the counts")
+    host.gateway.kill()
+    host.gateway.wait()
+    if is_rolled_back:
+        host.port = port
+    else:
+        shutil.rmtree(host.home / "run")
+        make_directories(host.home)
+        host.start(is_async=False)
+    host.member.released.set()
+    wait_until(lambda: host.fetch(accepted).status == 200, what="the answer")
+    assert host.ask("POST /", ASYNC).status == 200
+    for elsewhere in f"{accepted[:-48]}{'0' * 8}{accepted[-40:]}", f"{accepted[:-40]}{'0' * 40}":
+        assert host.refuse(f"GET {elsewhere}") == (503, "store_away")
+    shutil.rmtree(host.directory)
+    wait_until(lambda: not host.count(), what="the end of the counts")
+
+
 def test__deleted_request__never_runs__or_keeps_its_slot_and_leaves_no_answer(make_host):
     host = make_host().start()
     running, waiting, last = host.hold(), host.submit("POST /never"), host.submit("POST /last")
@@ -153,6 +184,7 @@ def test__deleted_request__never_runs__or_keeps_its_slot_and_leaves_no_answer(ma
     wait_until(lambda: not host.list_parts(running), what="no file of the request")
 
 
+@pytest.mark.long
 def test__failures__are_those_of_an_ordinary_call(make_host):
     host = make_host().start(loading_s=60.0)
     loading = host.submit("POST /loading/503")
@@ -231,6 +263,18 @@ def test__key__names_one_request_on_all_hosts__and_a_host_that_is_away_gets_503(
     assert refused.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
+@pytest.mark.long
+def test__key__gives_its_location_only_for_the_same_credentials(make_host):
+    host = make_host().start(caller_header="X-Tenant")
+    own = "Idempotency-Key: 1", "X-Tenant: a", "Api-Key: a"
+    location = host.ask("POST /", f"{ASYNC}, wait=30", *own).headers["Quaestor-Location"]
+    assert host.submit("POST /", *own, "Traceparent: new") == location
+    for others in (*own[:2], "Api-Key: b"), (own[0], own[2], "X-Tenant: b"), own[:2]:
+        assert host.refuse("POST /", ASYNC, *others) == (422, "key_reused")
+    assert (host.show(f"/base{location}")["state"], host.member.requests) == ("done", ["/"])
+
+
+@pytest.mark.long
 def test__key_that_two_hosts_get_at_once__is_accepted_by_at_most_one(make_host):
     one, other = make_host(), make_host()
     hosts = one.start(other_balancers=(other.address,)), other.start(other_balancers=(one.address,))
@@ -261,26 +305,31 @@ def test__limits__refuse_new_requests_before_their_bodies__and_keep_the_accepted
     assert host.fetch(later[-1]).status == 200
 
 
+@pytest.mark.long
 def test__full_disk__refuses_new_requests__and_holds_an_answer_until_there_is_room(make_host):
     if reason := why_not():
         pytest.skip(reason)
-    host = make_host()
+    host = make_host(request_capacity=2)
     (host.home / "log").mkdir()
-    with small_disk(host.home / "log", "size=2m") as prefix:
+    with small_disk(host.home / "log", "size=3m") as prefix:
         host.start(prefix=prefix)
-        running, waiting = host.hold(), host.submit("POST /waiting")
+        running, large, waiting = (host.submit(f"POST /{each}") for each in ("later/1", "later/51", "waiting"))
+        wait_until(lambda: len(host.member.requests) == 2, what="two requests at the member")
         filler = Path(f"/proc/{host.gateway.pid}/root{host.home}/log/filler")
         with pytest.raises(OSError, match="No space"):
-            filler.write_bytes(bytes(2_100_000))
+            filler.write_bytes(bytes(3_200_000))
         assert host.refuse("POST /new", ASYNC) == (503, "no_room")
+        host.expect_waiting(0)
         host.member.released.set()
-        host.expect_results(answered=1, refused=1)
+        assert host.ask("POST /ordinary").status == 200
+        host.expect_results(answered=3, refused=1)
         assert [host.show(each)["state"] for each in (running, waiting)] == ["running", "waiting"]
         filler.unlink()
-        assert [host.fetch(each).status for each in (running, waiting)] == [200, 200]
-        assert host.member.requests == ["/hold/0", "/waiting"]
+        assert (host.fetch(running).body, host.fetch(waiting).status) == (bytes(1_000_000), 200)
+        assert (host.fetch(large).status, host.member.requests[2:]) == (507, ["/ordinary", "/waiting"])
 
 
+@pytest.mark.long
 def test__unusable_directory__costs_only_stored_requests__until_it_is_mended(make_host):
     host = make_host()
     (host.home / "log").touch()
@@ -291,6 +340,7 @@ def test__unusable_directory__costs_only_stored_requests__until_it_is_mended(mak
     wait_until(lambda: host.ask("POST /", ASYNC).status == 202, what="the store")
 
 
+@pytest.mark.long
 def test__expiry__ends_a_wait__and_later_erases_the_request(make_host):
     host = make_host().start(keep_s=1.0)
     running, waiting = host.hold(), host.submit("POST /never")
@@ -300,6 +350,7 @@ def test__expiry__ends_a_wait__and_later_erases_the_request(make_host):
     host.expect_results(expired_waiting=1)
 
 
+@pytest.mark.long
 def test__drained_host__starts_no_request(make_host):
     host = make_host().start()
     running, waiting = host.hold(), host.submit("POST /waiting")
@@ -312,6 +363,7 @@ def test__drained_host__starts_no_request(make_host):
     host.expect_results(answered=2)
 
 
+@pytest.mark.long
 def test__preflights__allow_the_headers_of_stored_requests__which_the_member_does_not_know(make_host):
     host = make_host().start()
     asking = "Origin: http://good", "Access-Control-Request-Method: POST"
