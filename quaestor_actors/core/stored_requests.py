@@ -20,6 +20,8 @@ from quaestor_actors.util.data_classes import dataclass
 
 MAX_REQUESTS = 100_000
 """Of one service on one host. The records of all are in memory."""
+MAX_WAITING = 15_000
+"""Of those. A new balancer gets them all at once, and must respond again before the gateway takes it for hung."""
 RECORD_BYTES = 8_000
 """What each request counts beside its body or its answer: the disk gives each file whole blocks."""
 
@@ -190,6 +192,7 @@ class Lack(StrEnum):
 
     QUOTA = "the stored requests have reached maxStoredMegabytes"
     COUNT = f"{MAX_REQUESTS} requests are stored already"
+    WAITING = f"{MAX_WAITING} stored requests wait already"
     LINE = "too many requests wait already"
 
 
@@ -223,6 +226,8 @@ class Ledger:
             return Lack.QUOTA
         if len(self.requests) >= MAX_REQUESTS:
             return Lack.COUNT
+        if len(self.names[State.WAITING]) >= MAX_WAITING:
+            return Lack.WAITING
         is_long = not request.is_background and self._lines[request.caller] >= spec.max_waiting_calls
         return Lack.LINE if is_long else None
 

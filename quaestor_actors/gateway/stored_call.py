@@ -69,6 +69,8 @@ class StoredCalls:
         self.running: dict[str, StoredExchange | None] = {}
         """Those of the calls that have a slot, or an answer that is not stored yet."""
         self._paused_until = -math.inf
+        self._is_caught_up = False
+        """Whether the earlier requests are in the queue, so that a new one would not pass them."""
         store.on_change, store.find_place = self._follow, self._find_place
 
     async def run(self) -> None:
@@ -89,8 +91,10 @@ class StoredCalls:
             self._enter(ledger.requests.get(request.name))
             if not number % BATCH:
                 await asyncio.sleep(0)
+        self._is_caught_up = True
 
     def _put_off(self) -> None:
+        self._is_caught_up = False
         for name in self._calls.keys() - self.running.keys():
             self._withdraw(name, End.WITHDRAWN, is_repeated=True)
 
@@ -130,7 +134,7 @@ class StoredCalls:
     def _follow(self, before: StoredRequest | None, after: StoredRequest | None) -> None:
         end = End.WITHDRAWN if after is None else End.EXPIRED_WAITING
         if before is None or (after is not None and after.outcome is None):
-            self._enter(after)
+            self._enter(after if self._is_caught_up else None)
         elif before.name in self.running:
             if after is None and (exchange := self.running[before.name]) is not None:
                 exchange.leave()

@@ -13,6 +13,7 @@ from support.profiles import examples
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.stored_requests import (
     MAX_REQUESTS,
+    MAX_WAITING,
     RECORD_BYTES,
     Lack,
     Ledger,
@@ -184,9 +185,11 @@ TestHost = Host.TestCase
 TestHost.settings = settings(max_examples=examples(5_000), stateful_step_count=12)
 
 
-def test__count_of_requests__has_a_limit():
+def test__counts_of_requests__have_limits():
     request = StoredRequest(name="", is_background=True, state=State.WAITING, accepted_at=1.0)
     ledger, spec = Ledger([request]), GatewaySpec(port=1, service="", balancer="")
     assert ledger.find_lack(replace(request, name="new"), spec) is None
+    ledger.names[State.WAITING] |= set(map(str, range(MAX_WAITING - 1)))
+    assert ledger.find_lack(replace(request, name="new"), spec) is Lack.WAITING
     ledger.requests |= dict.fromkeys(map(str, range(MAX_REQUESTS - 1)), request)
     assert ledger.find_lack(replace(request, name="new"), spec) is Lack.COUNT
