@@ -209,10 +209,11 @@ class Store:
                 await self._ownership.aclose()
             return
         self._has_disk_room = await self._check_room(ledger)
-        async with self._writing:
-            for name in list(ledger.names[State.RUNNING]) if ledger is self.ledger else ():
-                if not await on_disk(self.files.is_held, name):
-                    await self._advance(ledger, name, Step.INTERRUPT)
+        try:
+            await self._interrupt_orphans(ledger)
+        except OSError as error:
+            # On a full disk, only an expiry may make room.
+            self.explain_lack(error)
         if monotonic() >= self._searched_at + EXPIRY_SHARE * self._spec.keep_s:
             self._searched_at = monotonic()
             for name in ledger.list_expired(keep_s=self._spec.keep_s, now=time.time()):
@@ -225,6 +226,13 @@ class Store:
         if ledger is self.ledger and counts != self.counts:
             await on_disk(self._socket.write_counts, counts)
             self.counts = counts
+
+    async def _interrupt_orphans(self, ledger: Ledger) -> None:
+        """Find the running requests whose gateway has ended."""
+        async with self._writing:
+            for name in list(ledger.names[State.RUNNING]) if ledger is self.ledger else ():
+                if not await on_disk(self.files.is_held, name):
+                    await self._advance(ledger, name, Step.INTERRUPT)
 
     async def _check_room(self, ledger: Ledger) -> bool:
         is_wanted = bool(ledger.names[State.WAITING])
