@@ -208,12 +208,13 @@ class Store:
             async with self._writing:
                 await self._ownership.aclose()
             return
-        self._has_disk_room = await self._check_room(ledger)
         try:
             await self._interrupt_orphans(ledger)
         except OSError as error:
             # On a full disk, only an expiry may make room.
             self.explain_lack(error)
+        # No request starts before this, so one that is sent again keeps its turn.
+        self._has_disk_room = await self._check_room(ledger)
         if monotonic() >= self._searched_at + EXPIRY_SHARE * self._spec.keep_s:
             self._searched_at = monotonic()
             for name in ledger.list_expired(keep_s=self._spec.keep_s, now=time.time()):

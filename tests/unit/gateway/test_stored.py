@@ -403,7 +403,9 @@ def test__format_1__is_read__and_a_damaged_file_costs_only_its_own_request(make_
     for digit in "89":
         locate(digit, "request").write_text("credentials")
     host.start(keep_s=1e10)
-    prefix = host.submit("POST /new")[:-32]
+    new = host.submit("POST /new")
+    prefix = new[:-32]
+    assert host.fetch(new).status == 200
     answers = [host.fetch(prefix + digit * 32) for digit in "123456789"]
     assert [each.status for each in answers] == [200, 502, 201, 422, 500, 500, 500, 404, 404]
     assert (json.loads(answers[0].body)["sha256"], answers[2].body) == (hashlib.sha256(b"sound").hexdigest(), b"text")
