@@ -157,7 +157,7 @@ def _add_storing(
             report.warn(section.locate_key(key), "has no effect without `async: true`")
         return spec
     others = sorted(join_address(each, balancer.port) for each in addresses if each != own_address)
-    if others and is_loopback(balancer.host_name) and balancer.host_name != own_address:
+    if own_address and others and is_loopback(balancer.host_name) and balancer.host_name != own_address:
         text = f"other hosts ask for stored requests at the balancer, but that listens on {balancer.host_name}"
         report.add_error(section.locate_key("async"), f"{text}; remove its hostName")
     return replace(

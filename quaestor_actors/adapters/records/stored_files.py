@@ -87,7 +87,7 @@ class StoredFiles:
 
     def load(self) -> Ledger:
         """Read all records, and erase what no record needs. That needs the `lock`."""
-        names = os.listdir(self.directory)  # noqa: PTH208 - pathlib would double the time of a start
+        names = os.listdir(self.directory)  # noqa: PTH208 - a Path for each of many files would delay the start
         files = [(name, _PARTS[part]) for name, _, part in (each.partition(".") for each in names) if part in _PARTS]
         read = {name: self._read_record(name) for name, part in files if part is Part.RECORD}
         ledger = Ledger(filter(None, read.values()))

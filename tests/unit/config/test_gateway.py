@@ -220,14 +220,17 @@ def test__async__gives_the_gateway_the_limit_of_the_queue__and_its_other_keys_ne
 
 
 def test__async_on_several_hosts__needs_a_balancer_that_the_others_reach(tmp_path):
+    (tmp_path / "key").touch(mode=0o600)
+    (tmp_path / "key").write_bytes(b"k" * 32)
+
     def load_host(keys):
         (tmp_path / CLUSTER_FILE).write_text(
-            "clusterConfig: {name: c, hosts: {a1: {address: 10.0.0.1}, a2: {address: 10.0.0.2}}}\n"
+            "clusterConfig: {name: c, cookieFile: key, hosts: {a1: {address: 127.0.0.2}, a2: {address: 127.0.0.3}}}\n"
             "agents: {LoadBalancer: {}}\n"
             f"loadBalancerConfig: {{{keys} services: {{Ocr: {{queue: true, gateway: {{port: 8000, async: true}}}}}}}}\n"
         )
         return load_cluster(tmp_path, environ={}, host="a1")
 
-    assert read_gateway(load_host("").spec.agents[-1].arguments)[0].other_balancers == ("10.0.0.2:5150",)
+    assert read_gateway(load_host("").spec.agents[-1].arguments)[0].other_balancers == ("127.0.0.3:5150",)
     with pytest.raises(ConfigError, match="that listens on localhost; remove its hostName"):
         load_host("hostName: localhost,")

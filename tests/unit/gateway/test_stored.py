@@ -160,8 +160,9 @@ def test__gateway_without_the_key__finishes_the_accepted_requests__and_gives_no_
     if is_rolled_back:
         host.port = port
     else:
-        shutil.rmtree(host.home / "run")
-        make_directories(host.home)
+        # As after a reboot.
+        for each in (host.home / "run" / "agents").glob("stored-*"):
+            each.unlink()
         host.start(is_async=False)
     host.member.released.set()
     wait_until(lambda: host.fetch(accepted).status == 200, what="the answer")
