@@ -112,7 +112,7 @@ class Lender(BaseRouter):
                 return own_place
             ticket.next_place = place
             slots.link.send(SlotRequest(place_of=ticket.number))
-        await wait_on_loop(Wait(PLACE_TIMEOUT_S, lambda wake: place.add_done_callback(lambda _: wake())))
+        await wait_on_loop(wait_for_future(PLACE_TIMEOUT_S, place))
         if not place.done():
             # Otherwise each further question would add a callback.
             ticket.next_place = None

@@ -33,7 +33,7 @@ class Wait(NamedTuple):
     until: Callable[[Wake], object] | None = None
 
 
-def wait_for_future(seconds: float, future: Future[None]) -> Wait:
+def wait_for_future(seconds: float, future: Future[Any]) -> Wait:
     return Wait(seconds, lambda wake: future.add_done_callback(lambda _: wake()))
 
 

@@ -12,7 +12,7 @@ import grpc
 
 from quaestor_actors.adapters.connections.store_socket import HAND_OVER_S, Question, Reply, Verb, decode_reply
 from quaestor_actors.client.service_watch import Watches
-from quaestor_actors.client.waiting import Wait, wait_on_loop
+from quaestor_actors.client.waiting import wait_for_future, wait_on_loop
 from quaestor_actors.core.gateway import GatewaySpec
 from quaestor_actors.core.stored_requests import StoredRequest
 from quaestor_actors.gateway.refusals import Refusal
@@ -38,7 +38,7 @@ class OtherStores:
         try:
             call = connection.channel[1].AskGateway.future(request, timeout=TIMEOUT_S)
             while not call.done():
-                await wait_on_loop(Wait(TIMEOUT_S, lambda wake: call.add_done_callback(lambda _: wake())))
+                await wait_on_loop(wait_for_future(TIMEOUT_S, call))
             reply = decode_reply(call.result().reply)
         except grpc.RpcError as error:
             if error.code() is grpc.StatusCode.DEADLINE_EXCEEDED:

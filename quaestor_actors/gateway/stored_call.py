@@ -134,7 +134,8 @@ class StoredCalls:
     def _follow(self, before: StoredRequest | None, after: StoredRequest | None) -> None:
         end = End.WITHDRAWN if after is None else End.EXPIRED_WAITING
         if before is None or (after is not None and after.outcome is None):
-            self._enter(after if self._is_caught_up else None)
+            if self._is_caught_up:
+                self._enter(after)
         elif before.name in self.running:
             if after is None and (exchange := self.running[before.name]) is not None:
                 exchange.leave()

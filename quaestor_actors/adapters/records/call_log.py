@@ -23,6 +23,7 @@ from quaestor_actors.core.balancing.call_record import CallRecord, CallState
 from quaestor_actors.core.balancing.call_result import CallResult
 from quaestor_actors.core.call_query import CallQuery, measure_duration_s
 from quaestor_actors.util import bounded
+from quaestor_actors.util.printable import make_file_word
 
 FORMAT_VERSION = 1
 FILE_BYTES, ROTATED_FILES = 25_000_000, 9
@@ -86,7 +87,7 @@ def _decode_call(line: str | bytes) -> CallRecord:
 
 def name_log(service: str) -> str:
     """The name of a service may be any text."""
-    readable = "".join(each for each in service if each.isascii() and each.isalnum())[-100:]
+    readable = make_file_word(service)
     return f"{readable}-{zlib.crc32(service.encode(errors='replace')):08x}{_SUFFIX}"
 
 

@@ -29,6 +29,7 @@ from quaestor_actors.core.stored_requests import (
 from quaestor_actors.util import records
 from quaestor_actors.util.atomic_file import PRIVATE_MODE, sync_directory, write_atomically
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.printable import make_file_word
 
 FORMAT_VERSION = 1
 DIRECTORY_NAME = "stored-requests"
@@ -67,7 +68,7 @@ def encode_head(head: RequestHead | AnswerHead) -> bytes:
 
 class StoredFiles:
     def __init__(self, log_directory: Path, service: str) -> None:
-        readable = "".join(each for each in service if each.isascii() and each.isalnum())[-100:]
+        readable = make_file_word(service)
         self.directory = log_directory / DIRECTORY_NAME / f"{readable}-{make_tag(service)}"
 
     def lock(self) -> BinaryIO | None:

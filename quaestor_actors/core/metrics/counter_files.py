@@ -11,6 +11,7 @@ from bisect import bisect_left
 from collections.abc import Sequence
 
 from quaestor_actors.util.data_classes import dataclass
+from quaestor_actors.util.printable import make_file_word
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,5 +101,5 @@ def name_discovery_file(frontend: int) -> str:
 
 def name_call_file(service: str, *, has_queue: bool) -> str:
     """The name of a service may be any text."""
-    readable = "".join(each for each in service if each.isascii() and each.isalnum())[-100:]
+    readable = make_file_word(service)
     return f"{readable}-{zlib.crc32(service.encode()):08x}.{'queue' if has_queue else 'calls'}{COUNTER_FILE_SUFFIX}"
