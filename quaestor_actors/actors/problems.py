@@ -9,7 +9,6 @@ from quaestor_actors.actors.messages.view import ActorView, AgentView, Coordinat
 from quaestor_actors.actors.services import ServiceView
 from quaestor_actors.core.balancing.service_health import Cause
 from quaestor_actors.core.changes.request import ChangeOrigin
-from quaestor_actors.core.configuration import join_release, parse_release_name
 from quaestor_actors.core.states import CONFIG_OUTCOMES_DURING_TRIAL, ActorState, AgentPhase, DisplayState, MemberState
 from quaestor_actors.util.data_classes import dataclass
 
@@ -196,9 +195,7 @@ def find_release_differences(trees: Mapping[str, TreeView]) -> dict[str, str]:
     """Say for each host with another release, outside a deploy, what to do. Without etcd, most hosts are right."""
     record = find_release_record(trees.values())
     recorded = record.releases[-1:] if record else ()
-    # A host of 0.3.0 tells only its settings.
-    name = parse_release_name(next(filter(None, (*recorded, *(tree.release for tree in trees.values()))), ""))
-    releases = {host: tree.release or join_release(name, tree.configuration) for host, tree in trees.items()}
+    releases = {host: tree.release for host, tree in trees.items()}
     tried = {releases[host] for host, tree in trees.items() if is_on_trial(tree)}
     settled = {host: each for host, each in releases.items() if trees[host].configuration and each not in tried}
     wanted = max(recorded or settled.values(), key=list(settled.values()).count, default="")

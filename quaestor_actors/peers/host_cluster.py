@@ -115,12 +115,7 @@ class MultiHostEtcd:
         except StoreError:
             members = None
         report: Mapping[str, object] = records.encode(
-            EtcdHostReport(
-                disk=self._files.read_state(),
-                hosts=self.hosts,
-                members=members,
-                bootstrap_ids_of_admitted_hosts=self._files.invited_tickets,
-            )
+            EtcdHostReport(disk=self._files.read_state(), hosts=self.hosts, members=members)
         )
         return report
 

@@ -35,7 +35,6 @@ class EtcdAdmissionRequest(TypedDict):
 
     url: str
     name: str
-    ticket: str
 
 
 class EtcdAdmissionResponse(TypedDict, total=False):

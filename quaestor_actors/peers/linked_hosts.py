@@ -43,7 +43,7 @@ class LinkedEtcdHosts:
     """The `OtherHostsClient` of a peers daemon."""
 
     def __init__(self, link: Link, local_etcd: LocalEtcd) -> None:
-        self._link, self._this_host, self._files = link, local_etcd.this_host, local_etcd.files
+        self._link, self._this_host = link, local_etcd.this_host
 
     async def fetch_report(self, host: EtcdMemberHost) -> EtcdHostReport | MissingReportReason:
         try:
@@ -56,8 +56,7 @@ class LinkedEtcdHosts:
             return MissingReportReason.LOST
 
     async def admit(self, host: EtcdMemberHost) -> EtcdJoinParameters | None:
-        ticket = self._files.read_state().random_bootstrap_id  # A daemon of 0.3.0 needs it.
-        question: EtcdAdmissionRequest = {"url": self._this_host.url, "name": self._this_host.address, "ticket": ticket}
+        question: EtcdAdmissionRequest = {"url": self._this_host.url, "name": self._this_host.address}
         try:
             answer = await self._link.ask(host.address, "Admit", question, timeout_s=ADMIT_TIMEOUT_S)
         except HostUnreachableError:

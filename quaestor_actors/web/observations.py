@@ -61,7 +61,7 @@ class HostPoller:
 
     def _fetch(self) -> HostStatusSnapshot:
         observer, number = self._tree.version
-        request = ObservationRequest(request_id="", observer=observer, number=number, takes_differences=True)
+        request = ObservationRequest(request_id="", observer=observer, number=number)
         hosts, answers = self._cluster.ask_hosts({self._host: request}, timeout_s=UPDATE_TIMEOUT_S)
         view, reply = hosts[self._host], answers.get(self._host)
         if isinstance(reply, ObservationReply) and reply.difference is not None:

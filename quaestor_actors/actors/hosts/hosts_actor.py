@@ -513,7 +513,7 @@ class _Searches:
 def _build_refusal(request: OutputRequest | EndedCallsRequest, reason: str) -> OutputReply | CallsReply:
     if isinstance(request, EndedCallsRequest):
         return CallsReply(request_id=request.request_id, refusal=reason)
-    return OutputReply(request_id=request.request_id, outputs=(), unknown=(), is_selected=True, refusal=reason)
+    return OutputReply(request_id=request.request_id, outputs=(), unknown=(), refusal=reason)
 
 
 def _explain_silence(host: KnownHost, timeout_s: float) -> str:

@@ -93,9 +93,7 @@ def search_output(directory: Path, request: OutputRequest, secrets: frozenset[st
         )
         for member in chosen.members
     )
-    return OutputReply(
-        request_id=request.request_id, outputs=outputs, unknown=chosen.unknown_selectors, is_selected=True
-    )
+    return OutputReply(request_id=request.request_id, outputs=outputs, unknown=chosen.unknown_selectors)
 
 
 def search_call_log(directory: Path, request: EndedCallsRequest) -> CallsReply:

@@ -34,7 +34,7 @@ class ConfigurationRequest(WireMessage):
     digest: str = ""
     """Of the plan that the operator has confirmed, or empty for any. The host refuses another plan."""
     release: str = ""
-    """The release that the host must end up with, wherever its link points, or empty for any. 0.3.0 ignores it."""
+    """The release that the host must end up with, wherever its link points, or empty for any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,7 +51,7 @@ class ConfigurationReply(WireMessage):
     main_file: str = ""
     """With a plan: the path of the leading configuration file."""
     release: str = ""
-    """With a plan: the release to which it leads. It is empty from 0.3.0."""
+    """With a plan: the release to which it leads."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

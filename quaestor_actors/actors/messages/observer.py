@@ -65,8 +65,6 @@ class ObservationRequest(WireMessage):
     observer: str = ""
     number: int = 0
     """Of the last reply. A first request leaves this and `observer` unset, and gets everything at once."""
-    takes_differences: bool = False
-    """Always set. Without it, an observer of 0.3.0 answers in a form that is no longer read."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

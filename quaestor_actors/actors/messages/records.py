@@ -54,7 +54,7 @@ class OutputRequest(WireMessage):
     asked_at: float | None = None
     """The requester's wall clock time, to which the times in the reply are adjusted."""
     is_paged: bool = False
-    """Always set. Without it, a host of 0.4.0 or 0.3.0 sends only the newest of the lines after a position."""
+    """Always set. Without it, a host of 0.4.0 sends only the newest of the lines after a position."""
     is_selection: bool = False
     """Whether the fields below apply."""
     pattern: str | None = None
@@ -98,6 +98,4 @@ class OutputReply(WireMessage):
     outputs: tuple[MemberOutput, ...]
     unknown: tuple[str, ...]
     """Selectors that match no member with output on this host."""
-    is_selected: bool = False
-    """Set in the reply to a selection. A requester of 0.3.0 would otherwise search the lines itself."""
     refusal: str = ""

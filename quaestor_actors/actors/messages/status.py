@@ -24,7 +24,7 @@ class StatusRequest(WireMessage):
     known_version: tuple[str, int] | None = None
     """The `source` and `number` of the last `TreeDifference` that the requester has, or None for a `StatusReply`."""
     wait_s: float = 0.0
-    """The seconds for which the root may hold the request while its tree has that version. 0.3.0 answers at once."""
+    """The seconds for which the root may hold the request while its tree has that version."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -400,7 +400,7 @@ class TreeView(WireMessage):
     ended_silences: tuple[SilenceView, ...] = ()
     """The silences that ended before an earlier version would have, which another host may still have."""
     release: str = ""
-    """The release that is in force or on trial. It is empty without files, and from 0.3.0."""
+    """The release that is in force or on trial. It is empty without files."""
 
     @property
     def silence_versions(self) -> tuple[SilenceView, ...]:

@@ -49,10 +49,9 @@ class JoinAnswerJson(TypedDict, total=False):
     """The included files that are not in that directory, and are not sent."""
     digest: str
     release: str
-    """Version 0.3.0 leaves this out."""
     cookie: str
     retired: list[str]
-    """The digests of earlier cookies, which a release may still have. Version 0.3.0 leaves this out."""
+    """The digests of earlier cookies, which a release may still have."""
     port_errors: list[tuple[int, str]]
     """Each port of the new host that was tried, with its error or an empty string."""
 

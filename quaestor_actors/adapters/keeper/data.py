@@ -43,7 +43,6 @@ class EtcdFiles:
         self._database = etcd / "member" / "snap" / "db"
         self._ticket = data / "ticket"
         self._founders = data / "founders.json"
-        self._invited = data / "invited.json"
         self._damaged = data / "damaged"
         self._crashes = data / "crashes"
         self._plain_port = data / "plain-port"
@@ -93,11 +92,6 @@ class EtcdFiles:
 
     def record_founders(self, founders: Mapping[str, str]) -> None:
         self._write(self._founders, json.dumps(dict(founders), sort_keys=True))
-
-    @property
-    def invited_tickets(self) -> frozenset[str]:
-        """The tickets of the hosts that 0.3.0 has added as voters here, which may still have to start."""
-        return frozenset(json.loads(self._read(self._invited) or "{}").values())
 
     @property
     def was_listed(self) -> bool:

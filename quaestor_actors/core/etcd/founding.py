@@ -74,7 +74,7 @@ class EtcdHostReport:
     The list is the one that a majority of these members has.
     """
     bootstrap_ids_of_admitted_hosts: Annotated[frozenset[str], Key("invited")] = frozenset()
-    """The hosts that 0.3.0 or etcdctl has added as voters. etcd may have no majority until they start."""
+    """The hosts that etcdctl has added as voters. etcd may have no majority until they start."""
     is_requesting_host_an_etcd_member: Annotated[bool, NOT_STORED] = False
     """Whether the host that asked for this report is a member of the reporting host's etcd cluster.
 

@@ -63,7 +63,7 @@ def find_replaced(
 
 
 def is_awaited_voter(members: Iterable[ListedEtcdMember], url: str) -> bool:
-    """Return whether a host was added as the second voter, by etcdctl or by 0.3.0, and has never started.
+    """Return whether a host was added as the second voter by etcdctl, and has never started.
 
     There is no majority to replace that member. The other voter has every write, so the place is safe to take.
     """

@@ -29,7 +29,7 @@ from quaestor_actors.util.records import INLINE, Key
 _HOST, _AGENT = "hosts/", "agents/"
 
 _MAX_EARLIER = 10
-"""The number of a host's earlier configurations that are remembered. 0.3.0 recognises a rollback by them."""
+"""The number of a host's earlier configurations that are remembered. They show a rollback where no release does."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -111,8 +111,8 @@ def add_declaration(
 ) -> Agreement:
     """Return the agreement with what one host declares. It is the same object if nothing changes.
 
-    `is_old` says whether the host's release is an old one. It is None if some host names no release: then this decides
-    as 0.3.0 does.
+    `is_old` says whether the host's release is an old one. It is None until all hosts have named a release: then the
+    hosts' earlier declarations decide.
     """
     before = agreement.record_by_host.get(host)
     if _HOST + host not in agreement.count_by_host_or_agent:

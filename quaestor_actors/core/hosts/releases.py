@@ -31,7 +31,7 @@ class ReleaseRecord:
     is_rollback: bool = False
     """Whether the cluster has gone back to the wanted release, so that a newer one may have migrated the data."""
     running: Mapping[str, str] = field(default_factory=dict)
-    """The release of each host, which is empty during a trial. Hosts of 0.3.0 are missing."""
+    """The release of each host, which is empty during a trial."""
     behind: frozenset[str] = frozenset()
 
     @property

@@ -134,7 +134,7 @@ def _forget_past(spec: ClusterSpec, directory: Path, answer: JoinAnswerJson, run
     set_removal_flag(spec, is_removed=False)
     if spec.cookie_file is not None:
         # It may have left in the middle of a change of the cookie, and would accept the retired one.
-        keyring = Keyring(cookies=(bytes.fromhex(answer["cookie"]),), retired=tuple(answer.get("retired", ())))
+        keyring = Keyring(cookies=(bytes.fromhex(answer["cookie"]),), retired=tuple(answer["retired"]))
         KeyringFile(Path(spec.cookie_file), read_symlinks(directory), cluster=spec.name, host=spec.host).reset(keyring)
     (logs / HOST_VERSIONS_FILE_NAME).unlink(missing_ok=True)
     # The launcher might start with a configuration of the history, or roll back to one.

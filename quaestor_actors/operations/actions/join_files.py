@@ -106,7 +106,7 @@ def write_files(
 
 def _check_release(directory: Path, answer: JoinAnswerJson, report: Callable[[str], None]) -> None:
     here = Configuration(files={}, folder=str(directory), links=read_symlinks(directory))
-    if (release := parse_release_name(answer.get("release", ""))) not in {"", parse_release_name(here.release)}:
+    if (release := parse_release_name(answer["release"])) not in {"", parse_release_name(here.release)}:
         if here.release_link:
             raise ConflictError(f"{answer['admitting_host']} runs {release}; point {here.release_link} at that release")
         report(f"{answer['admitting_host']} runs {release} behind a link; `apply --hosts all` needs one here, too")

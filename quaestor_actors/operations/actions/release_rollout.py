@@ -24,7 +24,6 @@ from quaestor_actors.core.states import ConfigurationOutcome
 from quaestor_actors.errors import ConflictError, OperationError
 from quaestor_actors.operations.actions.host_rollout import (
     CONFIG_READ_TIMEOUT_S,
-    ConfigurationRefusedError,
     HostRollout,
     ask_for_plans,
     change_host,
@@ -86,7 +85,7 @@ def plan_rollout(
 
 
 def _find_own_files(histories: Histories, own: str) -> str:
-    """Return a host that has never had the same settings as this one, or "". Version 0.3.0 allowed such clusters."""
+    """Return a host that has never had the same settings as this one, or ""."""
     digests = {host: {entry.configuration.digest for entry in each.entries} for host, each in histories.items()}
     if any(parse_release_name(each.release) for each in histories.values()):
         return ""
@@ -127,9 +126,6 @@ def _choose_own(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRoll
                 f"{host} has moved on from this host's release {release} to {history.release}; run this there, or "
                 f"run `{format_advised_command('rollback', '--hosts', 'all')}`; {_NOTHING_DONE}"
             )
-    for host in rollout.host_order:
-        if name and not trees[host].release:
-            _check_old_link(rollout, host, name)
     base = rollback_target.find_base_release(current, releases) if current and release else ""
     return replace(rollout, request=replace(rollout.request, release=release), base_release=base)
 
@@ -137,16 +133,6 @@ def _choose_own(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRoll
 def _would_run_step(rollout: HostRollout, host: str, release: str) -> bool:
     plans = fetch_plans(replace(rollout, host_order=(host,), request=replace(rollout.request, release=release)))
     return any(each.rpartition("; ")[2].startswith(ChangeStepKind.RUN) for each in plans[host].steps)
-
-
-def _check_old_link(rollout: HostRollout, host: str, name: str) -> None:
-    """Refuse unless a host of 0.3.0 has its link at the release. Such a host shows a moved link only in its plan."""
-    actions = fetch_plans(replace(rollout, host_order=(host,)))[host].actions
-    moved = next((str(new) for each in actions for key, _, new in each.changes if key == "release"), "")
-    if name not in (moved or parse_release_name(_fetch_history(rollout.cluster, host).release)).split("/"):
-        raise ConfigurationRefusedError(
-            f"{host}: its link does not lead to {name}, and quaestor 0.3.0 moves none; move it\n{_NOTHING_DONE}"
-        )
 
 
 def _choose_earlier(rollout: HostRollout, trees: Mapping[str, TreeView]) -> HostRollout:
@@ -166,11 +152,9 @@ def _choose_earlier(rollout: HostRollout, trees: Mapping[str, TreeView]) -> Host
         earlier = {host: each.previous_good_entry for host, each in current.items() if each.previous_release == release}
         chosen = {host: entry.number for host, entry in earlier.items() if entry is not None}
     entries = {host: _find_entry(each, release) for host, each in histories.items()} | chosen
-    if lacking := [host for host, number in entries.items() if not number and not trees[host].release]:
-        raise ConfigurationRefusedError(f"{lacking[0]}: its history lacks release {release}\n{_NOTHING_DONE}")
     rollout = replace(rollout, entries=entries)
     # The release may get another name, because the list of hosts has changed since. So ask a host for it.
-    lead = next((host for host, number in entries.items() if number and trees[host].release), "")
+    lead = next((host for host, number in entries.items() if number), "")
     release = _ask_for_release(rollout, lead) if lead else release
     return replace(rollout, request=replace(rollout.request, release=release))
 

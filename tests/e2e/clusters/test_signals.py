@@ -108,7 +108,7 @@ def test__several_hosts__an_older_one_obeys__silent_and_lost_ones_are_named(
     tmp_path: Path, hosts: list[HostCluster]
 ) -> None:
     first, second, old = hosts
-    old.prefix = build_release_prefix(unpack_release("0.3.0", tmp_path / "released"))
+    old.prefix = build_release_prefix(unpack_release("0.5.0", tmp_path / "released"))
     start_hosts(hosts)
     wait_for_lines(first, "Web", "ready", 6)
     pid = first.members()["Web/2@a2"]["pid"]

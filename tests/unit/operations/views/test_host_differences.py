@@ -23,7 +23,7 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
         members=(),
         balancer_address=None,
         configuration=configuration.rpartition("@")[2],
-        release=configuration if "@" in configuration else "",
+        release=configuration,
         version=version,
         scaled=scaled,
     )
@@ -43,8 +43,6 @@ def host(name: str, configuration: str = "c1", version: str = "0.1.0", *scaled: 
             [host("a1", "v2@c1"), host("a2", "v1@c1")],
             (f"a2 runs another release than a1: v1@c1, not v2@c1; {REMEDY} a1",),
         ),
-        # A host of 0.3.0 does not report its directory.
-        ([host("a1"), host("a2", "v1@c1")], ()),
         (
             [host("a1"), host("a2", "c1", "0.2.0"), host("a3")],
             ("a1 and a3 run quaestor 0.1.0; a2 runs quaestor 0.2.0",),
