@@ -326,8 +326,9 @@ def test__bad_inputs_among_good_ones__cause_no_backoff():
         assert pool.supervisor.state.members["W/1"].failures == 5, "nothing has shown whose fault that is"
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("fault", ["retry_crash", "retry_hang"])
-@pytest.mark.parametrize(("count", "max_surge"), [(3, 1), pytest.param(1, 1, marks=pytest.mark.long), (1, 0)])
+@pytest.mark.parametrize(("count", "max_surge"), [(3, 1), (1, 1), (1, 0)])
 @pytest.mark.parametrize("begins_s", [0, LOAD_S + 2], ids=["before", "during the trial"])
 def test__retried_bad_input__fails_no_good_release(fault, count, max_surge, begins_s):
     with story(count, has_sdk=False, max_surge=max_surge, settle_time_s=15) as pool:
@@ -338,6 +339,7 @@ def test__retried_bad_input__fails_no_good_release(fault, count, max_surge, begi
         assert await_verdict(pool) == ""
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("effect", ["crash", ""], ids=["crash", "hang"])
 @pytest.mark.parametrize(("inputs", "has_failed"), [(1, False), (2, True)])
 @pytest.mark.parametrize("tries", [1, 3])

@@ -227,6 +227,7 @@ def test__stuck_call_in_a_trial__fails_a_release_that_has_answered_nothing():
         assert "maxCallSeconds" in pool.supervisor.state.trial.stop_reason
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("has_sdk", [True, False])
 @pytest.mark.parametrize(("count", "max_surge"), [(2, 1), (1, 1), (1, 0)])
 @pytest.mark.parametrize("is_broken", [True, False])

@@ -93,11 +93,11 @@ def test__stuck_request__is_not_repeated__even_if_idempotent(make_pool):
     (member,), caller = pool.members, pool.send("GET /crash")
     wait_until(lambda: member.requests, what="the first try")
     wait_until(lambda: pool.find_overruns(max_call_s=0.1), what="the overrun")
-    assert pool.send("GET /later").read().status == 200, "so the gateway has heard of the overrun, too"
+    assert pool.send("GET /next").read().status == 200, "so the gateway has heard of the overrun, too"
     member.released.set()
     answer = caller.read()
     assert (answer.status, answer.body) == (504, b"the request has run for longer than maxCallSeconds\n")
-    assert member.requests == ["/crash", "/later"]
+    assert member.requests == ["/crash", "/next"]
 
 
 @pytest.mark.long

@@ -128,8 +128,9 @@ def count_failures(factor, busy, **options):
     return sum(bool(Trial(factor, seed=seed, **options).arrive(busy).judge().failure) for seed in range(20))
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", DURATIONS)
-@pytest.mark.parametrize(("factor", "busy"), [pytest.param(1, 0.9, marks=pytest.mark.long), (1.5, 0.4), (3, 0.2)])
+@pytest.mark.parametrize(("factor", "busy"), [(1, 0.9), (1.5, 0.4), (3, 0.2)])
 def test__version_that_carries_the_calls__passes(factor, busy, kind):
     assert count_failures(factor, busy, kind=kind) == 0
 
@@ -204,6 +205,7 @@ def slow_member(factor, *, is_alone, kind="equal", seed=0):
     return trial
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("kind", DURATIONS)
 @pytest.mark.parametrize("rests", [False, True])
 @pytest.mark.parametrize("is_alone", [False, True], ids=["beside fast members", "on a slow host"])

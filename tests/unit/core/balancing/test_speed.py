@@ -44,6 +44,7 @@ class Calls:
         return names
 
 
+@pytest.mark.long
 @pytest.mark.parametrize("work", WORK)
 @pytest.mark.parametrize("slowness", [1.5, 3, 5])
 @pytest.mark.parametrize("names", ["a1 a2 b1 b2", "a1 a2 a3 a4"], ids=["two hosts", "one host"])
