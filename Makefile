@@ -128,7 +128,7 @@ bench: $(if $(NAME),$(if $(filter balance,$(NAME)),$(CLIENTS_READY),$(TEST_READY
 	@test -n '$(filter $(NAME),$(BENCHMARKS))' || { echo "choose one with NAME=: $(BENCHMARKS)" >&2; exit 2; }
 	$(BIN)/python benchmarks/$(NAME).py $(ARGS)
 
-figures: $(CLIENTS_READY)  ## Measure the figures of the manual again, in about two hours
+figures: $(CLIENTS_READY)  ## Measure the figures of the manual again, in about three hours
 	$(BIN)/python benchmarks/record.py
 	$(BIN)/python benchmarks/publish.py
 

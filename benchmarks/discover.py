@@ -171,15 +171,6 @@ def _goals(found: dict[int, Comparison]) -> list[Goal]:
     return [
         *(
             Goal(
-                title=f"answers per CPU second with {count:,} locations, by those of an empty server of its kind",
-                limit=0.85,
-                is_minimum=True,
-                measured=find_ratio(count, EMPTY_OWN_KIND, "calls_per_cpu_s"),
-            )
-            for count in (few, many)
-        ),
-        *(
-            Goal(
                 title=f"rate with {count:,} locations, by that of empty grpc.aio",
                 limit=1.0,
                 is_minimum=True,

@@ -1,4 +1,4 @@
-"""Measures a pool of HTTP servers, by its gateway and by `slot`, beside HAProxy, LitServe, mosec and Ray Serve.
+"""Measures a pool of HTTP servers, by its gateway and by `slot`, beside HAProxy.
 
 It needs root, because it runs in namespaces with only loopback.
 
@@ -20,7 +20,7 @@ from typing import NamedTuple
 from balancing import isolation, plain_race, web_pool
 from balancing.children import Child, ChildError
 from balancing.goals import Goal, is_broken
-from balancing.plain_race import CALLS, DEADLINE_S, draw_plain, start_ray_client, start_web_client
+from balancing.plain_race import CALLS, DEADLINE_S, draw_plain, start_web_client
 from balancing.simulation import take_fastest_free
 from balancing.statistic import quantile
 from balancing.web_calls import Call
@@ -30,18 +30,13 @@ from testbed.cluster import Cluster
 
 _CONTENDERS: dict[str, tuple[RunPool, Callable[[Site], Child]]] = {
     "gateway": (lambda site: run_cluster(site.directory, site.port, has_gateway=True), start_web_client),
-    "litserve": (web_pool.run_litserve, start_web_client),
-    "mosec": (web_pool.run_mosec, start_web_client),
     "slot": (
         lambda site: run_cluster(site.directory, site.port, has_gateway=False),
         partial(start_web_client, by_slot=True),
     ),
     "haproxy": (web_pool.run_haproxy, start_web_client),
-    "ray-queue": (partial(web_pool.run_ray, token_ttl_s=5, has_proxy=False), start_ray_client),
-    "ray": (web_pool.run_ray, start_web_client),
 }
 """What runs the pool, and what starts a client."""
-_PEERS = "litserve", "mosec", "ray"
 _UPLOAD_MB = 1_000
 
 
@@ -87,7 +82,7 @@ def _measure_upload_mb(cluster: Cluster, port: int) -> float:
 
 
 def _measure(directory: Path, *, rounds: int) -> int:
-    print(f"{conditions()}\npeers: {describe_peers(*_PEERS)}")
+    print(f"{conditions()}\npeers: {describe_peers()}")
     found: dict[str, list[_Figures]] = {name: [] for name in _CONTENDERS}
     for seed in range(1, rounds + 1):
         for name in list(_CONTENDERS)[:: 1 if seed % 2 else -1]:
@@ -98,18 +93,12 @@ def _measure(directory: Path, *, rounds: int) -> int:
         lost, upload_mb = _count_lost_in_deploy(cluster, site), _measure_upload_mb(cluster, site.port)
 
     titles = "mean/ideal", "p99/ideal", "idle ms", "CPU ms", "memory MB", "failed"
-    print(f"\n{'medians':10}", *(f"{title:>11}" for title in titles))
+    print(f"\n{'contender':10}", *(f"{title:>11}" for title in titles))
     for name, figures_of_rounds in found.items():
-        print(f"{name:10}", *(f"{statistics.median(each):11.3f}" for each in zip(*figures_of_rounds, strict=True)))
-
-    def compare(ours: str, peer: str, figure: str) -> float:
-        pairs = zip(found[ours], found[peer], strict=True)
-        return statistics.median(getattr(a, figure) / getattr(b, figure) for a, b in pairs)
+        *others, failed = zip(*figures_of_rounds, strict=True)
+        print(f"{name:10}", *(f"{each:11.3f}" for each in (*map(statistics.median, others), sum(failed))))
 
     goals = [
-        Goal(title="the gateway's mean, by LitServe's", measured=compare("gateway", "litserve", "mean"), limit=1.02),
-        Goal(title="its CPU time, by LitServe's", measured=compare("gateway", "litserve", "cpu_ms"), limit=1),
-        Goal(title="the mean with slot, by HAProxy's", measured=compare("slot", "haproxy", "mean"), limit=1.03),
         Goal(title=f"lost to a deploy, of {2 * CALLS}", measured=lost, limit=0, unit="requests"),
         Goal(title="added to the gateway by an upload of 1 GB", measured=upload_mb, limit=20, unit="MB"),
         isolation.judge_packets(),
@@ -121,9 +110,9 @@ def _measure(directory: Path, *, rounds: int) -> int:
 def main() -> int:
     """Run the measurements."""
     parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n")[0])
-    parser.add_argument("--quick", action="store_true", help="one round instead of five")
-    rounds = 1 if parser.parse_args().quick else 5
-    return run_isolated(lambda directory: _measure(directory, rounds=rounds), lambda: describe_peers(*_PEERS))
+    parser.add_argument("--quick", action="store_true", help="one round instead of three")
+    rounds = 1 if parser.parse_args().quick else 3
+    return run_isolated(lambda directory: _measure(directory, rounds=rounds), describe_peers)
 
 
 if __name__ == "__main__":

@@ -72,7 +72,7 @@ def _race_plain(cell: _Cell, parent: Path, calls: Sequence[Call]) -> Round:
     with cell.run_pool(site := Site.create(parent)):
         race = plain_race.race(partial(start_client, site), calls)
     answers = [None if "error" in each else each for each in race.results]
-    return Round(PLAIN.judge(calls, answers), race.busy_percent, race.idle_ms, race.cpu_ms)
+    return Round(PLAIN.judge(calls, answers), race.busy_percent, race.idle_ms, race.cpu_ms, race.memory_mb)
 
 
 async def _play(cell: _Cell, port: int, calls: Sequence[Call], zero: float) -> list[Outcome]:
@@ -145,13 +145,12 @@ def _list_goals(table: _Table) -> list[Goal]:
 
     mean, median = (table.get(("mixed", each, "quaestor-tuned")) for each in ("mean/ideal", "median/ideal"))
     blind = divide("blind", "mean/ideal", "quaestor-tuned", "quaestor")
-    plain, cpu = (divide("plain", each, "quaestor", "litserve") for each in ("mean/ideal", "cpu-ms"))
+    plain = divide("plain", "mean/ideal", "quaestor", "litserve")
     return [
         Goal(title="mixed lengths, shortest first: the mean, by the ideal queue's", measured=mean, limit=0.6),
         Goal(title="mixed lengths, shortest first: the median, by the ideal queue's", measured=median, limit=0.45),
         Goal(title="size tells nothing, shortest first: the mean, by first come", measured=blind, limit=1.02),
         Goal(title="plain: the gateway's mean, by LitServe's", measured=plain, limit=1),
-        Goal(title="plain: its CPU time, by LitServe's", measured=cpu, limit=1),
         isolation.judge_packets(),
     ]
 

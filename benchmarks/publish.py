@@ -11,14 +11,16 @@ from pathlib import Path
 from typing import Final
 
 from publishing.plots import draw_bars
+from publishing.pool_sections import write_headlines
 from publishing.results import ResultError, read_result
-from publishing.sections import collect_plots, write_headlines, write_page
+from publishing.sections import collect_plots, write_page
 from record import COMMANDS, RESULTS
 
 _CHECKOUT: Final = Path(__file__).resolve().parents[1]
 _REFERENCE: Final = _CHECKOUT / "docs" / "reference"
 _README: Final = _CHECKOUT / "README.md"
-_HEADLINES: Final = re.compile(r"(?ms)(?<=^## Figures\n\n).*?(?=\n\n## )")
+_HEADLINES: Final = re.compile(r"(?ms)^\| \| quaestor \|.*?\n\n.*?(?=\n\n)")
+"""The table, and the paragraph below it."""
 
 
 def build_files() -> dict[Path, str]:

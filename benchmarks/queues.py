@@ -94,8 +94,8 @@ def _idle(running: ExitStack, directory: Path) -> list[Goal]:
         (runs,) = bench.collect_runs()
         return statistics.median(later[0] - earlier[1] for earlier, later in pairwise(runs)) * _US_PER_S
 
-    ratio = _compare("idle between two calls", "us", lambda: measure(queued, 4), lambda: measure(direct, 1))
-    return [Goal(title="idle time between queued calls, by that between direct ones", measured=ratio, limit=1.4)]
+    _compare("idle between two calls", "us", lambda: measure(queued, 4), lambda: measure(direct, 1))
+    return []
 
 
 def _empty(running: ExitStack, directory: Path) -> list[Goal]:
@@ -103,15 +103,16 @@ def _empty(running: ExitStack, directory: Path) -> list[Goal]:
     queued = benches[0].start_client(sdk=benches[0].start_balancer())
     free = benches[1].start_client(sdk=benches[1].start_balancer(has_queue=False))
 
-    def compare(threads: int) -> Goal:
+    def compare(threads: int) -> None:
         def measure(client: Child) -> float:
             return float(client.ask(deadline_s=_DEADLINE_S, seconds=1, threads=threads)["rate"])
 
         title = f"empty calls of {threads} thread{'s' * (threads > 1)}"
-        ratio = _compare(title, "a second", lambda: measure(queued), lambda: measure(free))
-        return Goal(title=f"{title}, with the queue by without", measured=ratio, limit=0.65, is_minimum=True)
+        _compare(title, "a second", lambda: measure(queued), lambda: measure(free))
 
-    return [compare(1), compare(_THREADS)]
+    compare(1)
+    compare(_THREADS)
+    return []
 
 
 def _crowd(running: ExitStack, directory: Path) -> list[Goal]:

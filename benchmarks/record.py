@@ -2,7 +2,7 @@
 
 python benchmarks/record.py [NAME ...]
 
-A whole run takes about two hours, and needs root. Each file begins with the command, the version and the machine.
+A whole run takes about three hours, and needs root. Each file begins with the command, the version and the machine.
 
 Exit code: 0 if all of them have measured, also if a target is missed; 2 if one could not: its file stays as it is.
 """
@@ -28,12 +28,20 @@ DIRECTORY: Final = Path(__file__).resolve().parent
 RESULTS: Final = DIRECTORY / "results"
 
 COMMANDS: Final = {
-    "peers": "gateway.py",
+    "pools": "pools.py",
+    "gateway": "gateway.py",
+    "overload": "overload.py",
+    "bad_input": "bad_input.py --contenders gateway",
+    "unequal": "unequal.py",
+    "incidents": "incidents.py",
+    "demand": "demand.py",
+    "routes": "routes.py",
+    "stored": "stored.py",
     "supervisors": "supervisors.py --measure restart,scale,memory,crash,idle -o short --quick",
     "services": "supervisors.py --measure agents,services -o short --quick",
     "balance": "balance.py --cases sdk-equal,stock-equal,stock-unequal,failing,slow --clients 4",
     "pool": "balance.py --cases sdk-heavy,sdk-single,stock-single --clients 4",
-    "sharing": "balance.py --cases backlog,sdk-single --clients 4",
+    "sharing": "balance.py --cases backlog --clients 4",
     "queues": "queues.py",
     "discover": "discover.py --quick",
     "xds_clients": "xds_clients.py --measure calls,server",

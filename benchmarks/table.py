@@ -56,11 +56,11 @@ def _ratios(metric: Metric, figures: Figures, peers: Sequence[str]) -> str:
 def _verdict(verdict: Verdict) -> str:
     target = verdict.target
     title = _title(target.metric)
-    compared = f" {target.relative_to}" if target.relative_to else ""
+    by = target.relative_to or (target.by and _title(target.by))
     sign = "<" if target.strict else "<="
-    wanted = f"{sign} {target.limit:g} {target.unit}{compared}"
+    wanted = f"{sign} {target.limit:g} {target.unit}"
     found = "not measured" if verdict.measured is None else f"{verdict.measured:.3g} {target.unit}"
-    return f"{verdict.outcome}  {found:>12}  {wanted:18} {title}" + (f", by: {_title(target.by)}" if target.by else "")
+    return f"{verdict.outcome}  {found:>12}  {wanted:18} {title}" + (f", by: {by}" if by else "")
 
 
 def _title(metric: str) -> str:

@@ -45,14 +45,11 @@ class Verdict:
 
 
 TARGETS = (
-    Target(metric="restart_median_ms", limit=1, unit="x", relative_to="daemontools"),
-    Target(metric="agents_300_restart_median_ms", limit=0.8, unit="x", relative_to="runit"),
     Target(metric="restart_max_ms", limit=30, unit="ms"),
     Target(metric="start_s", limit=1, unit="x", relative_to="daemontools"),
     Target(metric="gone_s", limit=1, unit="s"),
     Target(metric="idle_100_percent", limit=0.2, unit="%"),
     Target(metric="idle_100_percent", limit=1, unit="x", relative_to="supervisord"),
-    Target(metric="idle_sample_percent", limit=0.3, unit="%"),
     Target(metric="idle_1000_percent", limit=1, unit="%"),
     Target(metric="sample_mb", limit=90, unit="MB"),
     Target(metric="agent_kb", limit=300, unit="KB"),

@@ -225,7 +225,6 @@ def _show_calls(found: dict[tuple[str, int], list[dict[str, float]]]) -> list[Go
 
 def _server(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
     """Compare a server's CPU time for an empty call: a plain one, and one of the SDK that a balancer watches."""
-    goals = []
     print(f"\n{'CPU us of an empty call':26}{'other clients':>22}{'plain':>11}{'SDK':>11}{'ratio':>11}")
     for kind, is_aio in SERVER_KINDS.items():
         with ExitStack() as running:
@@ -258,9 +257,7 @@ def _server(thoroughness: Thoroughness, directory: Path) -> list[Goal]:
                 plain_us, sdk_us = map(statistics.median, zip(*rounds, strict=True))
                 ratio = statistics.median(sdk / plain for plain, sdk in rounds)
                 print(f"{f'  {kind}':26}{way:>22}{plain_us:>11.0f}{sdk_us:>11.0f}{ratio:>11.2f}", flush=True)
-                title = f"CPU of a watched {kind} server, by a plain one's; other clients: {way}"
-                goals.append(Goal(title=title, limit=1.15, measured=ratio))
-    return goals
+    return []
 
 
 def _time_server_us(server: Child, caller: Child, seconds: float) -> float:

@@ -1,1 +1,1 @@
-"""quaestor_actors keeps gRPC services running and healthy, and balances their load, on plain Linux machines."""
+"""quaestor runs pools of unchanged, slow HTTP or gRPC servers that keep answering in overload and beside bad inputs."""

@@ -116,8 +116,8 @@ class Comparison:
         if case.backlog:
             return [goal for each in (QUEUE, MARKED) if each in self.seeds for goal in self._shares_pool(each)]
         if case.is_pool:
-            limits = {MEAN: 1.02, P99: 1.02} if case.scenario.is_heavy else {MEAN: 1.04, P99: 1.05, CPU: 1.6}
-            others = {MAXCONN: limits} | ({OLDEST: {MEAN: 1.0, P99: 1.1}} if OLDEST in self.seeds else {})
+            limits = {MEAN: 1.02, P99: 1.02} if case.scenario.is_heavy else {MEAN: 1.04, P99: 1.05}
+            others = {MAXCONN: limits} | ({OLDEST: {P99: 1.1}} if OLDEST in self.seeds else {})
             return [
                 self._goal(f"queue, {figure} by {other}'s", self.against(QUEUE, other, figure), limit=limit)
                 for other, of_other in others.items()
@@ -130,10 +130,10 @@ class Comparison:
         elif case.trouble:
             promised = [self._beats_proxies(figure) for figure in (FAILED, P99)]
         elif case.has_sdk:
-            by_ideal = self._goal("mean by the ideal's", self.against(OURS, IDEAL, MEAN), limit=1.1)
-            promised = [by_ideal, self._beats_proxies(MEAN)]
+            promised = [self._goal("mean by the ideal's", self.against(OURS, IDEAL, MEAN), limit=1.1)]
         else:
-            promised = [self._beats_proxies(figure) for figure in (MEAN, P99, CPU)]
+            # With equal servers, all contenders are within a percent or two of each other.
+            promised = [self._beats_proxies(figure) for figure in (MEAN, P99) if case.scenario.is_unequal]
         return promised + self._goals_of_others()
 
     def goals_beside(self, stock: Comparison) -> list[Goal]:

@@ -45,6 +45,7 @@ class Round(NamedTuple):
     """Of the machine."""
     idle_ms: float = math.nan
     cpu_ms: float = math.nan
+    memory_mb: float = math.nan
 
 
 type Figure = Callable[[Sequence[Round]], float]
@@ -143,6 +144,7 @@ _TIMES = _MEAN | {
 _COSTS: dict[str, Figure] = {
     "idle-ms": lambda rounds: median(each.idle_ms for each in rounds),
     "cpu-ms": lambda rounds: median(each.cpu_ms for each in rounds),
+    "memory-mb": lambda rounds: median(each.memory_mb for each in rounds),
 }
 COMMON_FIGURES: dict[str, Figure] = {
     "failed": _count_failed,

@@ -17,6 +17,7 @@ from balancing.children import ChildError
 from balancing.web_pool import WORKERS
 
 _BALANCER_PORT, _GATEWAY_PORT = 22150, 22800
+_OF_SEVERAL_HOSTS = 'applyChanges: manual\netcd: {dataDirectory: "{env:ETCD_DIRECTORY}"}'
 _AGENTS = """
   LoadBalancer: {{}}
   W:
@@ -90,7 +91,7 @@ def run_spread_pool(parent: Path, worker: Literal["web_worker", "sdk_worker"], *
             Path(mkdtemp(dir=parent)),
             addresses=[networks.address(name) for name in named],
             agents=_describe_agents(worker, named),
-            cluster_extra='etcd: {dataDirectory: "{env:ETCD_DIRECTORY}"}' if len(wanted) > 1 else "",
+            cluster_extra=_OF_SEVERAL_HOSTS if len(wanted) > 1 else "",
         )
         for host in hosts:
             networks.delay(host.host, named[host.host].round_trip_s)

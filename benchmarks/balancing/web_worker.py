@@ -1,7 +1,8 @@
 """An HTTP server that sleeps for one request at a time, and knows nothing of quaestor: web_worker.py PORT [RELEASE].
 
 It listens on $WORKER_ADDRESS, or on loopback. $WORKER_SLOWNESS multiplies the time of all work. If it has several
-numbers, the workers take them in the order of their starts.
+numbers, the workers take them in the order of their starts. The release `exits` does not start, and `fails` answers
+each call with 500.
 """
 
 from __future__ import annotations
@@ -83,5 +84,9 @@ class _Handler(BaseHTTPRequestHandler):
 
 
 if __name__ == "__main__":
+    if sys.argv[2:] == ["exits"]:
+        sys.exit("this release does not start")
+    if sys.argv[2:] == ["fails"]:
+        _spoiled.set()
     load()
     ThreadingHTTPServer((os.environ.get("WORKER_ADDRESS", "127.0.0.1"), int(sys.argv[1])), _Handler).serve_forever()

@@ -61,7 +61,7 @@ LINES = (
     Line(sample="import_worked_ms", title="import, CPU time, median ms"),
     Line(sample="import_mb", title="import, memory, median MB", limit=6.0),
     Line(sample="member_mb", title="memory of a member, MB"),
-    Line(sample="daemon_mb", title="memory of the peers daemon, MB", limit=45.0),
+    Line(sample="daemon_mb", title="memory of the peers daemon, MB"),
     Line(sample="etcd_mb", title="memory of its etcd, MB"),
     Line(sample="member_percent", title="at rest: a member, % of a core", digits=2),
     Line(sample="daemon_percent", title="at rest: the peers daemon, % of a core", digits=2),

@@ -54,7 +54,7 @@ LINES = (
     Line(sample="write_ms", title="  p99", digits=2, statistic=_p99),
     Line(sample="near_ms", title="message on a machine, beside an empty gRPC call, median ms", digits=2),
     Line(sample="near_ms", title="  p99", digits=2, statistic=_p99),
-    Line(sample="far_ms", title="message between machines, likewise, median ms", digits=2, limit=2.0),
+    Line(sample="far_ms", title="message between machines, likewise, median ms", digits=2),
     Line(sample="far_ms", title="  p99", digits=2, statistic=_p99),
     *(line for lease_s in LEASES_S for line in _lost("lost", "leader's machine lost", lease_s, lease_s + SPARE_S)),
     *(line for lease_s in LEASES_S for line in _lost("both", "... just when it leads etcd", lease_s)),

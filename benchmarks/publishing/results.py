@@ -3,16 +3,27 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 _TARGET: Final = re.compile(r"(?m)^(?:PASS|FAIL) +(-?[\d.]+) [^<>\n]*[<>]=? [\d.]+ +(.+)$")
+_MISSED: Final = re.compile(r"(?m)^FAIL +(\S+) (\S*?) *(?:\+-\S+)? +([<>]=?) (\S+) \2 +(.+)$")
+_BOUNDS: Final = {"<": "below", "<=": "at most", ">=": "at least"}
 _INTERVAL: Final = re.compile(r" \+-\S+")
 
 
 class ResultError(Exception):
     """The results lack something that the page shows."""
+
+
+class Missed(NamedTuple):
+    """A target that a run has missed. The figures have their units."""
+
+    title: str
+    measured: str
+    limit: str
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,6 +36,10 @@ class Result:
     machine: str
     date: str
     output: str
+
+    @property
+    def script(self) -> str:
+        return Path(self.command.split()[1]).name
 
     def read_row(self, title: str, *, below: str = "") -> list[str]:
         """Return the cells of the first row with this title, without confidence intervals.
@@ -46,6 +61,18 @@ class Result:
         if found := [float(figure) for figure, each in _TARGET.findall(self.output) if title in each]:
             return found
         raise ResultError(f"results/{self.name}.txt has no target {title}")
+
+    def list_missed(self) -> list[Missed]:
+        found = _MISSED.findall(self.output)
+        if len(found) != self.output.count("\nFAIL"):
+            raise ResultError(f"results/{self.name}.txt has a missed target in a form that cannot be read")
+        return [
+            Missed(title, f"{measured} {unit}".strip(), f"{_BOUNDS[sign]} {limit} {unit}".strip())
+            for measured, unit, sign, limit, title in found
+        ]
+
+
+type Results = Mapping[str, Result]
 
 
 def read_result(file: Path) -> Result:

@@ -5,37 +5,17 @@ The text states methods and no conclusions, so that it stays true for every run.
 
 from __future__ import annotations
 
-import textwrap
-from collections.abc import Iterable, Mapping, Sequence
+import re
 from typing import Final
 
+from publishing.markdown import wrap, write_section, write_table
 from publishing.plots import OURS
-from publishing.results import Result, ResultError
+from publishing.pool_sections import write_pools
+from publishing.results import Result, Results
 
-Results = Mapping[str, Result]
-
-_LINE_WIDTH: Final = 120
 _SUPERVISORS: Final = (OURS, "runit", "s6", "daemontools", "supervisord", "circus")
 _BALANCERS: Final = {"ours": OURS, "Envoy": "Envoy", "HAProxy": "HAProxy"}
 _QUEUES: Final = {"ours, queue": OURS, "HAProxy maxconn": "HAProxy"}
-_PEERS: Final = {
-    "gateway": OURS,
-    "slot": "quaestor with `slot`",
-    "haproxy": "HAProxy",
-    "litserve": "LitServe",
-    "mosec": "mosec",
-    "ray-queue": "Ray Serve, central queue",
-    "ray": "Ray Serve, default",
-}
-_PEER_FIGURES: Final = {
-    "mean time of a call, ideal = 1": ".2f",
-    "p99, ideal = 1": ".2f",
-    "a worker's idle time between two calls, ms": ".1f",
-    "CPU time for a call, ms": ".1f",
-    "memory, MB": ",.0f",
-    "failed calls": ".0f",
-}
-"""The columns of the peers' rows, with their formats."""
 _LONG, _SHORT = "SDK servers, one call at a time, 500", "SDK servers, one call at a time, 100"
 _RESTART: Final = "SIGKILL to replacement forked, median ms"
 _UNEQUAL, _SLOW, _SDK = "stock servers, speeds", "stock servers, one is ten", "SDK servers, equal"
@@ -66,26 +46,25 @@ def collect_plots(results: Results) -> dict[str, dict[str, dict[str, str]]]:
 
 def write_page(results: Results) -> str:
     """Return the page."""
-    runs = {(result.version, result.machine) for result in results.values()}
-    if len(runs) > 1:
-        raise ResultError(f"the results are from different versions or machines: {sorted(runs)}; record all again")
-    ((version, machine),) = runs
+    machines = sorted({f"`{result.machine}`" for result in results.values()})
     first, *later = sorted({result.date for result in results.values()})
     dates = f"between {first} and {later[-1]}" if later else f"on {first}"
     blocks = [
         "# Figures",
-        _wrap(
-            f"This page has the measured speed and cost of quaestor {version}, beside other tools. The figures were "
+        wrap(
+            "This page has the measured speed and cost of quaestor, beside other tools. The figures were "
             f"taken {dates}. On shared CPUs, times differ up to twofold between runs, so compare only the figures "
-            "within one table. This was the machine:"
+            f"within one table. {'These were the machines' if machines[1:] else 'This was the machine'}:"
         ),
-        f"`{machine}`",
-        _wrap(
-            "Each section names the command that has measured it, which you can run as root in a checkout. "
+        *machines,
+        wrap(
+            "Each section names the version, and the command that has measured it, which you can run as root in a "
+            "checkout. "
             "[Benchmarks](../../benchmarks/README.md) has the methods, and [results](../../benchmarks/results) the "
-            "whole output. *p99* is the time within which 99 % of the calls finish."
+            "whole output. The last section lists the [missed targets](#missed-targets). *p99* is the time within "
+            "which 99 % of the calls finish."
         ),
-        *_write_peers(results["peers"]),
+        *write_pools(results),
         *_write_pool(results["pool"]),
         *_write_sharing(results["sharing"]),
         *_write_queue_costs(results["queues"]),
@@ -94,54 +73,32 @@ def write_page(results: Results) -> str:
         *_write_failures(results),
         *_write_groups(results),
         *_write_size(results),
+        *_write_missed(results),
     ]
     return "\n\n".join(blocks) + "\n"
 
 
-def write_headlines(results: Results) -> str:
-    """Return the README's table."""
-    names = [name for name in _PEERS if name != "slot"]
-    mean, _, _, cpu, memory, _ = _read_peers(results["peers"], names).items()
-    blocks = [
-        (
-            "Four HTTP workers take one call of about 100 ms at a time, and are 80 % busy. Lower is better. *Ideal* is "
-            "a simulated queue that costs nothing, and CPU time and memory include workers and clients."
-        ),
-        _write_table([_PEERS[name] for name in names], dict([mean, cpu, memory])),
-        (
-            "The figures come from one run on a machine with two shared CPUs. [Figures](docs/reference/figures.md) "
-            "has the method, and also measures gRPC, deploys, lost hosts and other supervisors."
-        ),
+def _write_missed(results: Results) -> list[str]:
+    rows = {
+        f"`{result.script}`: {missed.title}": [missed.measured, missed.limit]
+        for result in results.values()
+        for missed in result.list_missed()
+    }
+    return [
+        "## Missed targets",
+        "The benchmarks have targets for the figures that a user would notice. These runs have met all others.",
+        write_table(["measured", "target"], rows),
     ]
-    return "\n\n".join(map(_wrap, blocks))
-
-
-def _write_peers(peers: Result) -> list[str]:
-    versions, lost = peers.search(r"^peers: (.+)$"), peers.list_measured("lost to a deploy")[0]
-    return _write_section(
-        "A pool, beside HAProxy, LitServe, mosec and Ray Serve",
-        peers,
-        "Two clients send 500 HTTP requests to four workers. Each worker takes one request at a time, works on it for "
-        "100 ms on average, and is 80 % busy. Each figure is the median of five rounds, and lower is better.",
-        _write_table(_PEERS.values(), _read_peers(peers, _PEERS)),
-        "A call's time includes its wait. *Ideal* is a simulated queue that costs nothing. CPU time and memory are "
-        "those of all processes, including the workers and the clients.",
-        "In the first column, the requests pass quaestor's [gateway](http.md#the-gateway). With "
-        "[`slot`](http.md#slots-in-python), the clients call the workers directly. HAProxy has `maxconn 1`, and "
-        "nothing supervises its workers. Ray Serve's central queue is experimental, and its clients use Ray's own "
-        f"calls instead of HTTP. The versions are {versions}.",
-        f"When quaestor replaces all workers during 1,000 such requests, {lost:.0f} requests are lost.",
-    )
 
 
 def _write_pool(pool: Result) -> list[str]:
-    return _write_section(
+    return write_section(
         "A pool of gRPC workers, beside HAProxy",
         pool,
         "Four clients call eight gRPC workers, through quaestor's queue or through HAProxy with `maxconn 1`. Each "
         "worker takes one call at a time, and is 85 % busy. A call's time includes its wait. The workers use the SDK, "
         "except in the last row, where they have only gRPC's health service.",
-        _write_table(
+        write_table(
             _QUEUES.values(),
             {
                 "work of 500 ms: mean time of a call, ms": _read_queues(pool, _LONG, _MEAN),
@@ -163,13 +120,12 @@ def _write_sharing(sharing: Result) -> list[str]:
         "HAProxy classes": "HAProxy with priorities",
     }
     beside = [sharing.read_row(row, below="SDK servers, beside a backlog") for row in columns]
-    mean, p99 = (sharing.list_measured(f"{figure} by oldest first")[0] for figure in ("mean", "p99"))
-    return _write_section(
-        "Calls beside a backlog",
+    return write_section(
+        "gRPC calls beside a backlog",
         sharing,
         "This measures whether a batch delays other clients. One client has 400 calls of 500 ms waiting for eight "
         "workers. Meanwhile another client makes 16 short calls a second, of 100 ms each.",
-        _write_table(
+        write_table(
             columns.values(),
             {
                 "the short calls: mean, ms": [row[_MEAN] for row in beside],
@@ -177,8 +133,6 @@ def _write_sharing(sharing: Result) -> list[str]:
                 "members' busy time, %": [sharing.read_row(f"busy %, {row}")[0] for row in columns],
             },
         ),
-        f"With four equal clients and no batch, a call's mean time in quaestor's queue is {mean:.2f} times that in a "
-        f"queue in strict order, and the p99 is {p99:.2f} times as long.",
     )
 
 
@@ -190,12 +144,12 @@ def _write_queue_costs(queues: Result) -> list[str]:
         "members' busy time under a backlog, with 200 clients, %": "members' busy time with 200 clients",
         "members' busy time beside a client that blocks, %": "members' busy time with a client that blocks",
     }
-    return _write_section(
+    return write_section(
         "What the queue costs",
         queues,
         "These figures compare gRPC calls through the queue with calls without a queue. Each member takes one call at "
         "a time, and the clients run on the members' machine.",
-        _write_table(
+        write_table(
             ("with the queue", "without a queue"), {title: queues.read_row(row)[:2] for title, row in rows.items()}
         ),
     )
@@ -203,11 +157,12 @@ def _write_queue_costs(queues: Result) -> list[str]:
 
 def _write_supervision(results: Results) -> list[str]:
     supervisors, services, commands = results["supervisors"], results["services"], results["commands"]
-    status = [
-        commands.read_row(command, below="300 agents")[0] for command in ("quaestor status", "supervisorctl status")
-    ]
+    status, restart, peer = (
+        commands.read_row(command, below="300 agents")[0]
+        for command in ("quaestor status", "quaestor restart Worker0/1", "supervisorctl status")
+    )
     return [
-        *_write_section(
+        *write_section(
             "Beside other supervisors",
             supervisors,
             "Each supervisor runs 100 or 1,000 processes that do nothing, and quaestor runs without health checks. "
@@ -215,7 +170,7 @@ def _write_supervision(results: Results) -> list[str]:
             "purpose, and circus polls. runit, s6 and daemontools start each process through a shell. Memory is the "
             "supervisor's own, measured as PSS.",
             "![Bar charts of three rows of the table](plots/supervisors.svg)",
-            _write_table(
+            write_table(
                 _SUPERVISORS,
                 {
                     "restart after a kill, ms": supervisors.read_row(_RESTART),
@@ -226,11 +181,11 @@ def _write_supervision(results: Results) -> list[str]:
                 },
             ),
         ),
-        *_write_section(
+        *write_section(
             "300 different services",
             services,
             "Each supervisor runs 300 programs that are configured separately, with one process each.",
-            _write_table(
+            write_table(
                 _SUPERVISORS,
                 {
                     "start, s": services.read_row("300 agents started, s"),
@@ -242,17 +197,18 @@ def _write_supervision(results: Results) -> list[str]:
             f"{services.read_row('PSS of the tree, MB')[0]} MB, and {services.read_row('idle, % of a core')[0]} % of a "
             "CPU while idle.",
         ),
-        *_write_section(
+        *write_section(
             "Commands",
             commands,
-            f"With 300 services, `quaestor status` takes {status[0]} ms, and `supervisorctl status` {status[1]} ms.",
+            f"With 300 services, `quaestor status` takes {status} ms, `quaestor restart` of one member {restart} ms, "
+            f"and `supervisorctl status` {peer} ms.",
         ),
     ]
 
 
 def _write_balancing(results: Results) -> list[str]:
     balance, clients, discover = results["balance"], results["xds_clients"], results["discover"]
-    costs = clients.list_measured("CPU of a watched")
+    costs = [float(each) for each in re.findall(r"(?m)^  (?:synchronous|asyncio) .* ([\d.]+)$", clients.output)]
     ways = {
         "fixed addresses": "static list",
         "xDS": "xds:///",
@@ -260,14 +216,14 @@ def _write_balancing(results: Results) -> list[str]:
         "asking before each call": "asks before each call",
     }
     return [
-        *_write_section(
+        *write_section(
             "Balancing without a queue, beside Envoy and HAProxy",
             balance,
             "Four clients send calls of 100 ms to eight servers that are 85 % busy, through the SDK's channel or a "
             "proxy, without a queue. *Plain* servers do not use the SDK. Differences of a few percent are noise. "
             "HAProxy does not see gRPC's errors, so it keeps calling a server that fails.",
             "![Bar charts of the 99th percentile of the response time](plots/balancers.svg)",
-            _write_table(
+            write_table(
                 _BALANCERS.values(),
                 {
                     "equal SDK servers: mean, ms": _read_balancers(balance, _SDK, _MEAN),
@@ -276,26 +232,28 @@ def _write_balancing(results: Results) -> list[str]:
                         balance, "stock servers, equal", _CPU
                     ),
                     "plain servers with speeds 1:2:3:4: mean, ms": _read_balancers(balance, _UNEQUAL, _MEAN),
+                    "one plain server is ten times slower: mean, ms": _read_balancers(balance, _SLOW, _MEAN),
+                    "one plain server fails: mean, ms": _read_balancers(balance, _FAILING, _MEAN),
                     "one plain server fails: failed calls": _read_balancers(balance, _FAILING, _FAILED),
                 },
             ),
         ),
-        *_write_section(
+        *write_section(
             "The cost of a call",
             clients,
             "Four kinds of client make empty gRPC calls without a queue, and take turns of half a second. Such short "
             "turns are the worst case for the SDK's channel, because it can "
-            "[ask the balancer](clients.md#how-a-channel-chooses-a-member) during the first second of a burst.",
-            _write_table(ways, {"empty calls a second": [clients.read_row(row)[0] for row in ways.values()]}),
+            "[ask the balancer](balancing.md#how-a-channel-chooses-a-member) during the first second of a burst.",
+            write_table(ways, {"empty calls a second": [clients.read_row(row)[0] for row in ways.values()]}),
             f"An empty call costs a server with the SDK {min(costs):.2f} to {max(costs):.2f} times the CPU time of a "
             "server without the SDK.",
         ),
-        *_write_section(
+        *write_section(
             "The balancer",
             discover,
             "One client asks the balancer for the best location as fast as it can. The ratio compares the balancer's "
             "responses per CPU second with those of a gRPC server that does nothing.",
-            _write_table(
+            write_table(
                 ["responses a second", "ratio"],
                 {
                     size: [
@@ -314,40 +272,42 @@ def _write_failures(results: Results) -> list[str]:
     releases = {
         "is good": "good",
         "does not start": "exits",
+        "hangs at its start": "hangs",
         "crashes during its trial": "fails later",
+        "has a migration": "migration",
         "has a failing migration": "bad migration",
     }
     clients = {"SDK": "SDK calls", "xDS": "xDS calls", "without retries": "calls without retries", "writes": "writes"}
     return [
-        *_write_section(
-            "Deploys",
+        *write_section(
+            "Deploys without a queue",
             changes,
             "A client calls four members while they get a new release.",
-            _write_table(
+            write_table(
                 ["calls lost with retries", "calls lost without retries"],
                 {f"the release {title}": changes.read_row(row)[4:6] for title, row in releases.items()},
             ),
         ),
-        *_write_section(
-            "A lost host",
+        *write_section(
+            "A lost host with a floating member",
             hosts,
             "One of three hosts fails. The leases in etcd last 2 s instead of the default 10 s. Each cell has the "
             "median and the maximum time after the failure, in seconds.",
-            _write_table(
+            write_table(
                 ["the other hosts know", "its floating member runs elsewhere"],
                 {
                     event: [cell.partition(" (")[0] for cell in hosts.read_row(event)]
-                    for event in ("power lost", "cable pulled out")
+                    for event in ("power lost", "cable pulled out", "coordinator lost")
                 },
             ),
         ),
-        *_write_section(
+        *write_section(
             "Maintenance",
             maintenance,
             "Clients keep calling while a cluster grows from one host to three. Each host is drained and rebooted, one "
             "loses power, two are removed, and the cookie changes. Writes to a shared state fail while an etcd with "
             "one or two nodes restarts.",
-            _write_table(
+            write_table(
                 clients, {"failed": [maintenance.search(rf"^{row}: (\d+ of \d+) failed") for row in clients.values()]}
             ),
         ),
@@ -365,12 +325,12 @@ def _write_groups(results: Results) -> list[str]:
         )
     )
     return [
-        *_write_section(
+        *write_section(
             "Leaders, beside QCluster",
             leaders,
             "Three peers elect a leader on one machine. quaestor's peers daemon sees a killed leader at once, but "
             "waits for the lease of a paused leader. QCluster has no daemon, and waits for missing heartbeats.",
-            _write_table(
+            write_table(
                 [OURS, "QCluster"],
                 {
                     "next leader after a kill, ms": leaders.read_row(
@@ -384,12 +344,12 @@ def _write_groups(results: Results) -> list[str]:
                 },
             ),
         ),
-        *_write_section(
+        *write_section(
             "Groups on three machines",
             machines,
             f"When the leader's machine is lost, another peer leads after {lost[0]} s, or after {lost_with_etcd[0]} "
             f"s if that machine also led etcd. A write to a shared state takes {write[0]} ms, and a plain `put` to "
-            f"etcd {write[1]} ms.",
+            f"etcd {write[1]} ms. Their p99 are {' and '.join(machines.read_row('p99'))} ms.",
         ),
     ]
 
@@ -398,6 +358,8 @@ def _write_size(results: Results) -> list[str]:
     growth, large, records, churn = (results[name] for name in ("growth", "large_hosts", "records", "churn"))
     rows = {
         "start, CPU s": "start, CPU s",
+        "change of one line, CPU s": "change of one line, CPU s",
+        "reading the files for that change, CPU s": "and reading the files, CPU s",
         "crash of all, CPU s": "crash of all, CPU s",
         "stop, CPU s": "stop, CPU s",
         "memory, MB": "PSS after the start, MB",
@@ -406,28 +368,29 @@ def _write_size(results: Results) -> list[str]:
     events = records.list_measured("events --since 1m, 400,000 events of 500 agents")[0]
     grown_mb = max(churn.list_measured("more memory"))
     return [
-        *_write_section(
+        *write_section(
             "Thousands of agents",
             growth,
             "Each agent has one member, and a service in the balancer.",
-            _write_table(
+            write_table(
                 [f"{count} agents" for count in growth.read_row("agents")],
                 {title: growth.read_row(row) for title, row in rows.items()},
             ),
         ),
-        *_write_section(
+        *write_section(
             "Large clusters",
             large,
             f"`quaestor status` takes {status[0]:.2f} s on three hosts with 1,000 agents each, and {status[1]:.2f} s "
             f"on ten hosts with 100 each. The slowest command takes {max(large.list_measured(': quaestor ')):.1f} s. "
             "The members have no services.",
         ),
-        *_write_section(
+        *write_section(
             "Many events",
             records,
-            f"`quaestor events --since 1m` takes {events:.2f} s with 400,000 events of 500 agents.",
+            f"`quaestor events --since 1m` takes {events:.2f} s with 400,000 events of 500 agents. Printing "
+            f"six million lines of them as JSON takes {records.search(r'--since 2d -o json +([\d.]+) s')} s.",
         ),
-        *_write_section(
+        *write_section(
             "Memory over time",
             churn,
             "After 1,000 agents, jobs, groups or API clients have come and gone, no process of quaestor has grown by "
@@ -440,29 +403,5 @@ def _read_balancers(balance: Result, case: str, column: int) -> list[str]:
     return [balance.read_row(row, below=case)[column] for row in _BALANCERS]
 
 
-def _read_peers(peers: Result, names: Iterable[str]) -> dict[str, list[str]]:
-    rows = [peers.read_row(name, below="medians") for name in names]
-    return {
-        title: [format(float(row[column]), form) for row in rows]
-        for column, (title, form) in enumerate(_PEER_FIGURES.items())
-    }
-
-
 def _read_queues(pool: Result, case: str, column: int) -> list[str]:
     return [pool.read_row(row, below=case)[column] for row in _QUEUES]
-
-
-def _write_section(title: str, result: Result, *blocks: str) -> list[str]:
-    return [f"## {title}", f"`{result.command}`", *map(_wrap, blocks)]
-
-
-def _write_table(columns: Iterable[str], rows: Mapping[str, Sequence[str]]) -> str:
-    head = ["", *columns]
-    lines = [head, *([title, *cells] for title, cells in rows.items())]
-    first, *others = (f"| {' | '.join(cells)} |".replace("|  |", "| |") for cells in lines)
-    return "\n".join([first, "|---" + "|--:" * (len(head) - 1) + "|", *others])
-
-
-def _wrap(block: str) -> str:
-    """Break the lines of a paragraph. Tables and pictures stay as they are."""
-    return block if block.startswith(("|", "!")) else textwrap.fill(block, _LINE_WIDTH, break_on_hyphens=False)

@@ -323,7 +323,7 @@ def _print_version(context: click.Context, _parameter: click.Parameter, wanted: 
     help="Show the version.",
 )
 def quaestor() -> None:
-    """Keep gRPC services running, healthy and balanced."""
+    """Run pools of unchanged, slow servers that withstand overload and bad inputs."""
 
 
 def _flush_output() -> None:

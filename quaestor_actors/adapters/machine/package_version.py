@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-VERSION = "0.5.0"
+VERSION = "0.6.0"
 """As in pyproject.toml. Reading it from the installed package costs 1.5 MB per actor."""
 
 

@@ -137,7 +137,7 @@ class AgentKeys(SectionKeys):
     min_process_count: ConfigKey[ProcessCount | None] = ConfigKey(
         None,
         "the number of members that run all the time. The other members, up to `processCount`, run only "
-        "[on demand](supervision.md#members-on-demand)",
+        "[on demand](demand.md)",
         details="It may be 0. All services of the agent need a queue",
         default_text="`processCount`",
         fills={AgentSpec: "min_process_count"},
@@ -145,7 +145,7 @@ class AgentKeys(SectionKeys):
     )
     idle_seconds: ConfigKey[PositiveSeconds] = ConfigKey(
         300.0,
-        "how long a [member on demand](supervision.md#members-on-demand) must have had no call before quaestor stops "
+        "how long a [member on demand](demand.md) must have had no call before quaestor stops "
         "it. `minProcessCount` members always keep running",
         fills={AgentSpec: "idle_s"},
         only_for=AgentKind.SERVICE,
@@ -416,7 +416,7 @@ class AgentKeys(SectionKeys):
 
     max_call_seconds: ConfigKey[PositiveSeconds | None] = ConfigKey(
         None,
-        "the [longest time that a call may run](health.md#stuck-calls) at a member. If a call runs longer, it fails, "
+        "the [longest time that a call may run](failures.md#stuck-calls) at a member. If a call runs longer, it fails, "
         "and quaestor replaces the member. The service needs a queue",
         details="The wait in the queue does not count. The failed call is not retried",
         default_text="no limit",

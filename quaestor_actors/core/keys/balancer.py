@@ -164,19 +164,19 @@ class BalancingKeys(SectionKeys):
 
     queue: ConfigKey[bool] = ConfigKey(
         False,
-        "if true, the service's calls wait in [one queue](balancing.md#the-queue) until a member has a free slot",
+        "if true, the service's calls wait in [one queue](queue.md) until a member has a free slot",
         details="It cannot be combined with `affinityKey`, `sameHostFirst` or several `frontends`",
         fills={ServiceSpec: "has_queue"},
     )
     order: ConfigKey[CallOrder] = ConfigKey(
         CallOrder.FIRST_COME,
         "which waiting call is next: `firstCome` for the oldest, or `shortestFirst` to "
-        "[let short calls pass long ones](balancing.md#short-calls-first)",
+        "[let short calls pass long ones](queue.md#short-calls-first)",
         fills={ServiceSpec: "order"},
     )
     max_waiting_calls: ConfigKey[CallCount] = ConfigKey(
         1_000,
-        "how many calls of one client [may wait](balancing.md#limiting-the-number-of-waiting-calls) in the queue, and "
+        "how many calls of one client [may wait](queue.md#limiting-the-number-of-waiting-calls) in the queue, and "
         "also how many clients may have waiting calls. Further calls fail at once",
         details="It is from 1 to 100,000. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
@@ -189,15 +189,14 @@ class BalancingKeys(SectionKeys):
     )
     queue_hosts: ConfigKey[tuple[HostName, ...]] = ConfigKey(
         (),
-        "the hosts that [may have the service's queue](balancing.md#which-host-has-the-queue), best first",
+        "the hosts that [may have the service's queue](pool-hosts.md#which-host-has-the-queue), best first",
         details="Another host has the queue only while none of these can",
         default_text="all hosts",
         fills={ServiceSpec: "queue_hosts"},
     )
     gateway: ConfigKey[Subsection | None] = ConfigKey(
         None,
-        "turns on a [gateway](http.md#the-gateway), a proxy through which HTTP clients use the service's queue: "
-        "`{port: 8000}`",
+        "turns on a [gateway](http.md), a proxy through which HTTP clients use the service's queue: `{port: 8000}`",
         section=GatewayKeys,
     )
     affinity_key: ConfigKey[MetadataKey | None] = ConfigKey(

@@ -50,7 +50,7 @@ def site(tmp_path):
     etcd = f"etcd: {{port: {free_port()}, peerPort: {free_port()}, dataDirectory: data}}"
     hosts = make_hosts(tmp_path, agents=f"- agentType: LoadBalancer\n- {json.dumps(worker)}\n", cluster_extra=etcd)
     service = {"queue": True, "requestCapacity": 1, "gateway": {"port": port, "host": "{env:ADDRESS}"}}
-    (text,) = re.findall(r"(?s)```haproxy\n(.*?)```", (ROOT / "docs/reference/http.md").read_text())
+    (text,) = re.findall(r"(?s)```haproxy\n(.*?)```", (ROOT / "docs/reference/pool-hosts.md").read_text())
     text = text.replace("10.0.0.2:8000", f"127.0.0.1:{front_port}")
     with ExitStack() as stack:
         for number, host in enumerate(hosts, 7):

@@ -34,11 +34,31 @@ def test__measured__includes_the_figures_that_miss_their_target() -> None:
     assert replace(read_results()["large_hosts"], output=output).list_measured("quaestor") == [6.69, 0.34]
 
 
-def test__results__of_different_versions__stop_the_page() -> None:
+def test__missed_targets__are_read_in_each_form__or_stop_the_page() -> None:
+    output = """targets
+FAIL         1.041 x +-0.055   <= 1.04 x  queue, mean by HAProxy's
+PASS         0.500 x  <= 1 x  met
+FAIL      3.43   <= 1    3x1000: quaestor doctor, median s
+FAIL         45.792   <= 45   memory, MB
+FAIL       0.5 %  < 0.3 %           idle
+FAIL        80.000 %  >= 90 %  busy
+"""
+    result = replace(read_results()["balance"], output=output)
+    assert result.list_missed() == [
+        ("queue, mean by HAProxy's", "1.041 x", "at most 1.04 x"),
+        ("3x1000: quaestor doctor, median s", "3.43", "at most 1"),
+        ("memory, MB", "45.792", "at most 45"),
+        ("idle", "0.5 %", "below 0.3 %"),
+        ("busy", "80.000 %", "at least 90 %"),
+    ]
+    with pytest.raises(ResultError, match="cannot be read"):
+        replace(result, output=f"{output}FAIL somehow\n").list_missed()
+
+
+def test__result_of_another_version__is_named_so_on_the_page() -> None:
     results = read_results()
     results["hosts"] = replace(results["hosts"], version="0.0.1")
-    with pytest.raises(ResultError, match="different versions"):
-        write_page(results)
+    assert f"`{results['hosts'].command}` (0.0.1)" in write_page(results)
 
 
 def test__row__is_read_below_its_heading_and_without_intervals() -> None:

@@ -1,7 +1,7 @@
 """The same seeded programs run on gRPC's own channel and on a balanced one. Caller and server must observe the same.
 
-docs/reference/clients.md lists the differences that remain. No story leads to one of them, and nothing is compared
-that is a race on gRPC's own channel.
+docs/internals/rare-cases.md#clients lists the differences that remain. No story leads to one of them, and nothing is
+compared that is a race on gRPC's own channel.
 """
 
 import asyncio

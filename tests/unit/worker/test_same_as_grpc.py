@@ -1,6 +1,6 @@
 """Seeded programs run on gRPC's own server and on `WorkerServer`. Caller and method must observe the same.
 
-The programs leave out the differences that "Differences from gRPC's server" in docs/reference/servers.md lists:
+The programs leave out the differences that docs/reference/servers.md and docs/internals/rare-cases.md#servers list:
 
 - The ORCA trailer. `show` removes it.
 - On asyncio, that trailer replaces those that an interceptor before `CountRequests` sets for a plain method.
