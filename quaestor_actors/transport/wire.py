@@ -1,13 +1,14 @@
 """Pickles messages for the network, naming each class by a fixed "wire name" instead of its import path.
 
 So a class may be moved or renamed, and hosts of different versions still understand each other. Version 1 of the
-protocol used import paths. They are still read, because `down` ends a launcher of any version.
+protocol used import paths. They are still read, because a command may meet a launcher of any version.
 """
 
 from __future__ import annotations
 
 import pickle
 import pkgutil
+from enum import Enum
 from functools import cache
 from io import BytesIO
 from types import FunctionType
@@ -157,7 +158,7 @@ def dumps(message: Any) -> bytes:
     """Pickle a message, or any other object that can be pickled."""
     file = BytesIO()
     _Pickler(file).dump(message)
-    # From this byte after the pickle, a launcher of 0.3.0 learns that it may answer `down` with wire names.
+    # From this byte after the pickle, 0.3.0 learns that it may answer with wire names.
     file.write(bytes([NEWEST_PROTOCOL_VERSION]))
     return file.getvalue()
 
@@ -181,9 +182,15 @@ class _Pickler(pickle.Pickler):
 
 
 class _Unpickler(pickle.Unpickler):
+    """Also reads what a launcher of 0.3.0 disguises as harmless calls: newer enumerations, and silences."""
+
     def find_class(self, module: str, name: str) -> Any:
         if (module, name) == ("pkgutil", "resolve_name"):
             return _resolve_class
+        if (module, name) == ("posixpath", "basename"):
+            return _resolve_enum_member
+        if (module, name) == ("operator", "itemgetter"):
+            return _rebuild_new_part
         place = f"{module}:{name}"
         return _resolve_class(place) if place in _WIRE_NAMES_BY_V1_PATH else super().find_class(module, name)
 
@@ -200,3 +207,15 @@ def _resolve_class(name: str) -> Any:
     if known is None:
         raise pickle.UnpicklingError(f"no class travels as {name}")
     return pkgutil.resolve_name(PACKAGE_PREFIX + known[0])
+
+
+def _rebuild_new_part(name: str, fields: dict[str, object]) -> object:
+    return rebuild_message(_resolve_class(name), fields)
+
+
+def _resolve_enum_member(member_path: str) -> Enum:
+    """Return the enumeration member for a wire text such as `Step/apply`."""
+    kind, _, value = member_path.partition("/")
+    enumeration = _resolve_class(kind)
+    member: Enum = enumeration(int(value) if issubclass(enumeration, int) else value)
+    return member

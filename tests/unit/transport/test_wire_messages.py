@@ -46,6 +46,8 @@ from quaestor_actors.transport.transport import _unpickle
 GOLDEN = Path(__file__).parent / "golden"
 RECORDED = GOLDEN / "wire-messages-1.txt"
 """Messages as hosts of version 1 send them, each with the values of `example`. They must never change."""
+FIRST_CONTACTS = GOLDEN / "wire-messages-0.3.0.txt"
+"""The same for what 0.3.0 disguises for a receiver of an unknown version: a silence, and a newer enumeration."""
 
 WIRE_NAMES = {pkgutil.resolve_name(f"quaestor_actors.{place}"): name for name, (place, _) in wire.WIRE_CLASSES.items()}
 
@@ -230,6 +232,12 @@ def test__status_request__names_its_classes_as_version_1_does() -> None:
     recorded = base64.b64decode(line.split()[1])
     places = places_in(recorded)
     assert {text for _, text, _ in pickletools.genops(wire.dumps(wire.loads(recorded))) if text in places} == places
+
+
+@pytest.mark.parametrize("line", FIRST_CONTACTS.read_text().splitlines(), ids=lambda line: line.split()[0])
+def test__message_of_0_3_0_to_an_unknown_receiver__is_understood(line: str) -> None:
+    found = wire.loads(base64.b64decode(line.split()[1]))
+    assert agrees(found, example(type(found)))
 
 
 @pytest.mark.parametrize("kind", MESSAGES, ids=lambda kind: kind.__name__)
