@@ -36,8 +36,9 @@ class Distance:
         return min(self._trips_s, default=0.0)
 
     @property
-    def most_s(self) -> float:
-        return max(self._trips_s, default=0.0)
+    def latest_s(self) -> float:
+        """Grants go by this trip, and not by the longest, or a program that often pauses would hold slots meanwhile."""
+        return self._trips_s[-1] if self._trips_s else 0.0
 
     @property
     def far_s(self) -> float:
@@ -46,7 +47,7 @@ class Distance:
 
     @property
     def usual_grant_s(self) -> float:
-        return min(CLIENT_ARRIVAL_S + 2 * self.most_s, CLIENT_SILENCE_S)
+        return min(CLIENT_ARRIVAL_S + 2 * self.latest_s, CLIENT_SILENCE_S)
 
     def begin_grant(self, address: str, now: float) -> float:
         """Return the time that the client has to use a slot at a member."""
@@ -56,7 +57,8 @@ class Distance:
 
     def begin_timing(self, now: float) -> bool:
         """Return whether a grant should get a receipt for the sake of this measure."""
-        if is_due := len(self._trips_s) < MIN_TRIPS or now >= self._asked_at + TIMING_INTERVAL_S:
+        is_unsure = len(self._trips_s) < MIN_TRIPS or self.latest_s > self.least_s + CLIENT_ARRIVAL_S / 2
+        if is_due := is_unsure or now >= self._asked_at + TIMING_INTERVAL_S:
             self._asked_at = now
         return is_due
 

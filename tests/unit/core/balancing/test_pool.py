@@ -307,6 +307,15 @@ def test__call_that_asks_again__keeps_its_place__and_gets_more_time():
     assert (find_address(again), again.slot.grant_s) == ("a", CLIENT_ARRIVAL_S + 2 * 0.2)
 
 
+def test__client_that_is_prompt_again_after_a_pause__gets_no_more_time_than_others():
+    queue = queue_of(a=1)
+    first = enter(queue, client=(client := connect(queue, sends_receipts=True)))
+    again = enter(queue, 2, client=client, number=first.number, began_at=0)
+    queue.claim(make_call(client=client, number=again.number, began_at=0), "a", now=2)
+    leave(queue, again, 2.1)
+    assert enter(queue, 2.2, client=client).slot.grant_s == CLIENT_ARRIVAL_S
+
+
 def test__client_that_leaves_a_slot_unused__lets_others_go_first_for_a_while():
     queue, client = queue_of(a=1), Client()
     unused, *own = (enter(queue, client=client) for _ in range(3))
