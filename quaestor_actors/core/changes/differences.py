@@ -170,6 +170,15 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _Label | None]] = {
     **{(kind, "name"): None for kind in (HostSpec, ReceiverSpec, ActorSpec, ServiceSpec)},
     (StopSpec, "waits_without_load_report"): _Label("drainSeconds is set"),
     (Floating, "agent"): None,
+    **{(GatewaySpec, name): None for name in ("service", "scope", "path_prefix")},
+    (GatewaySpec, "max_call_s"): _Label("maxCallSeconds"),
+    (GatewaySpec, "max_waiting_calls"): _Label("maxWaitingCalls"),
+    (GatewaySpec, "probe_paths"): _Label("probePath"),
+    (GatewaySpec, "loading_s"): _Label("seconds of retryWhenNotReady"),
+    (GatewaySpec, "balancer"): _Label("balancer"),
+    (GatewaySpec, "other_balancers"): _Label("other balancers"),
+    (GatewaySpec, "balancer_tls"): _Label("TLS to the balancer"),
+    (GatewaySpec, "member_tls"): _Label("TLS to the members"),
 }
 """The label under which a plan shows each field of a spec class, or None if the field is hidden.
 
@@ -187,16 +196,16 @@ def diff_specs(
     return tuple(change for each in chosen for change in _diff_field("", each, old, new))
 
 
-def diff_routes(old: Sequence[GatewaySpec], new: Sequence[GatewaySpec]) -> Iterator[ValueChange]:
-    """Yield the changes in the services of a shared port: in their routes, and in their other settings."""
+def diff_gateways(old: Sequence[GatewaySpec], new: Sequence[GatewaySpec]) -> Iterator[ValueChange]:
+    """Yield the changes in the services of a gateway: in their routes, and in their other settings."""
     before, after = ({each.name: each for each in specs} for specs in (old, new))
     for name in before | after:
         first, second = before.get(name), after.get(name)
         if _describe_routes(first) != _describe_routes(second):
             yield f"routes of {name}", _describe_routes(first), _describe_routes(second)
         if first is not None and second is not None:
-            for key in (each.name for each in fields(second) if each.name not in {"models", "path_prefix"}):
-                yield from _diff_values(f"gateway of {name}.{key}", getattr(first, key), getattr(second, key))
+            for key, was, now in diff_specs(first, second, without={"models"}):
+                yield f"gateway of {name}.{key}", was, now
 
 
 def _describe_routes(spec: GatewaySpec | None) -> str | None:

@@ -11,13 +11,13 @@ from quaestor_actors.core.changes.conflicts import find_moved_values
 from quaestor_actors.core.changes.differences import (
     ValueChange,
     describe_changes,
-    diff_routes,
+    diff_gateways,
     diff_specs,
     format_ranges,
 )
 from quaestor_actors.core.changes.host_list import describe_tree_move, find_own_endpoint
 from quaestor_actors.core.etcd.agent import find_etcd_agent
-from quaestor_actors.core.gateway import has_routes, read_gateway
+from quaestor_actors.core.gateway import read_gateway
 from quaestor_actors.core.keys.cluster import ClusterKeys
 from quaestor_actors.core.keys.declaration import ChangeEffect
 from quaestor_actors.core.location import ClientTls
@@ -240,9 +240,8 @@ def _plan_agent(old: AgentSpec, new: AgentSpec) -> list[PlanAction]:
     )
     launch_fields = LAUNCH_SPEC_FIELD_NAMES | ({"probe"} if old_socket != new_socket else set())
     ports, started_with = diff_specs(old, new, only={"ports"}), diff_specs(old, new, only=launch_fields - {"ports"})
-    if has_routes(services := read_gateway(new.arguments)):
-        others = diff_specs(old, new, only=launch_fields - {"ports", "arguments"})
-        started_with = (*diff_routes(read_gateway(old.arguments), services), *others)
+    if of_gateway := tuple(diff_gateways(read_gateway(old.arguments), read_gateway(new.arguments))):
+        started_with = (*of_gateway, *diff_specs(old, new, only=launch_fields - {"ports", "arguments"}))
     settings = diff_specs(old, new, without=launch_fields | {"process_count"})
     replaced = [
         _build_action(

@@ -186,7 +186,13 @@ def test__plan__names_a_setting_that_changes_together_with_a_route(tmp_path):
     old = load_shared(tmp_path, A={"models": "a"}).spec
     new = load_shared(tmp_path, A={"models": "b", "callerHeader": "X-User"}).spec
     (action,) = plan_change(old, None, new, {}).plan.actions
-    assert action.detail == "routes of A: a -> b; gateway of A.caller_header: not set -> X-User"
+    assert action.detail == "routes of A: a -> b; gateway of A.callerHeader: not set -> X-User"
+
+
+def test__plan__names_the_key_of_a_gateway_without_routes(tmp_path):
+    old, new = (load_shared(tmp_path, A={"maxBodyMegabytes": size}).spec for size in (5, 7))
+    (action,) = plan_change(old, None, new, {}).plan.actions
+    assert action.detail == "gateway of A.maxBodyMegabytes: 5 -> 7"
 
 
 def test__parsers__are_needed_only_for_models(tmp_path, monkeypatch):

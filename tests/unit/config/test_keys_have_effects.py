@@ -291,9 +291,9 @@ def test__default_of_a_key__is_that_of_its_field(kind: type[SectionKeys]) -> Non
 
 
 def test__every_field_of_the_specifications__has_a_name_for_people() -> None:
-    compared = {(kind, field.name) for kind in specifications() for field in fields(kind) if field.compare}
-    labelled = {(kind, name) for kind, name in FIELD_LABELS if kind is not GatewaySpec}
-    assert labelled == compared, "let a key fill the field, or label it in core/changes/differences.py"
+    kinds = {*specifications(), GatewaySpec}
+    compared = {(kind, field.name) for kind in kinds for field in fields(kind) if field.compare}
+    assert set(FIELD_LABELS) == compared, "let a key fill the field, or label it in core/changes/differences.py"
 
 
 @pytest.mark.long
