@@ -15,7 +15,7 @@ from time import monotonic
 from aiohttp import hdrs
 
 from quaestor_actors.client.lending import Lender, Loan
-from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.core.balancing.call_result import CallResult, End
 from quaestor_actors.core.pool_question import OVERRUN_FOUND_S
 from quaestor_actors.gateway.exchange import BaseExchange
 from quaestor_actors.gateway.member_connection import BrokenAnswerError, MemberConnection
@@ -50,6 +50,8 @@ class MemberTry:
         self._timeout = asyncio.timeout(self._spec.max_call_s and self._limit_s + OVERRUN_FOUND_S)
         self._timer: asyncio.TimerHandle | None = None
         self._is_running = self._is_spared = False
+        self._is_served = False
+        """Whether the caller has stayed until the stream said that it is done."""
         self._piece_at, self._pause_s = math.inf, 0.0
         """When the last piece of the answer has come, and the longest time between two."""
 
@@ -90,6 +92,7 @@ class MemberTry:
     def give_back(self, end: End, *, is_repeated: bool = False) -> None:
         if self._has_slot:
             self._has_slot = False
+            end = End.ANSWERED if self._is_served and end.result is CallResult.CANCELLED else end
             self._lender.take_back(self._loan, end, is_repeated=is_repeated)
 
     def measure_work_s(self, now: float) -> float:
@@ -135,6 +138,7 @@ class MemberTry:
     def _on_piece(self, member: MemberConnection) -> None:
         now, has_pace = monotonic(), self._piece_at < math.inf
         self._piece_at, self._pause_s = now, max(self._pause_s, now - self._piece_at)
+        self._is_served |= member.says_done and self._exchange.has_caller
         if member.is_complete and not (self._loan.ticket.overrun and member.ends_with_connection):
             # What is left depends on the caller alone.
             self._stop_watching()

@@ -111,6 +111,12 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: hello\n\n")
         self.answer_watching()
 
+    def answer_done(self):
+        """End the body some time after the last event."""
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\ne\r\ndata: [DONE]\n\n\r\n")
+        select.select([self.connection], [], [], 0.2)
+        self.wfile.write(b"0\r\n\r\n")
+
     def answer_stuck(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
         self.server.released.wait(PATIENCE_S)

@@ -82,7 +82,7 @@ def calls(
     reader = AllHostsCallReader(directory.name, None if running is None else RunningCluster(running), query)
     if is_followed:
         _follow_calls(reader, directory.name, output)
-    output.show(lambda: build_calls_listing(reader.read(), cluster=directory.name))
+    output.show(lambda: build_calls_listing(reader.read(), cluster=directory.name, is_by_id=bool(query.id)))
 
 
 def _follow_calls(reader: AllHostsCallReader, cluster: str, output: OutputOptions) -> NoReturn:

@@ -108,12 +108,15 @@ _COLUMNS: tuple[Column[CallRecord], ...] = (
 )
 
 
-def build_calls_listing(calls: Sequence[HostCall], *, cluster: str) -> OutputListing[CallRecord]:
+def build_calls_listing(
+    calls: Sequence[HostCall], *, cluster: str, is_by_id: bool = False
+) -> OutputListing[CallRecord]:
     def build_calls_document() -> CallLogDocument:
         described = [build_document(CallDocument, call, cluster_host=host) for host, call in calls]
         return build_document(CallLogDocument, cluster=cluster, calls=()) | {"calls": described}
 
     rows = [each.call for each in calls]
-    return OutputListing(
-        columns=_COLUMNS, rows=rows, document=build_calls_document, remarks=() if rows else ("no calls",)
-    )
+    remarks = [] if rows else ["no calls"]
+    if is_by_id and (not rows or any(each.result in FAILURES for each in rows)):
+        remarks.append("`quaestor logs --grep ID` shows what a gateway or a member has logged about this id")
+    return OutputListing(columns=_COLUMNS, rows=rows, document=build_calls_document, remarks=tuple(remarks))

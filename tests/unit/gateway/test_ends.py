@@ -22,6 +22,16 @@ def test__quiet_stream__is_closed_when_its_caller_leaves(make_pool):
 
 
 @pytest.mark.long
+@pytest.mark.parametrize("cancels", [False, True])
+def test__caller_that_leaves_at_the_last_event_of_a_stream__is_answered(make_pool, cancels):
+    pool = make_pool(cancels_on_disconnect=cancels)
+    caller = pool.send("POST /done")
+    assert caller.read_head().readline() == b"data: [DONE]\n"
+    caller.close()
+    pool.expect_results(answered=1)
+
+
+@pytest.mark.long
 def test__member_that_sends_only_heads__is_found_stuck__although_each_stream_is_closed(make_pool):
     pool = make_pool(max_call_s=2)
     for count in range(1, 4):

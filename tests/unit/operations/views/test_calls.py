@@ -37,6 +37,12 @@ def test__texts_of_callers__forge_no_line_and_no_escape_code(form):
     assert "\x1b" not in row
 
 
+@pytest.mark.parametrize(("calls", "has_hint"), [([], True), ([CALL], True), ([WAITING], False)])
+def test__id_of_a_failed_or_unknown_call__points_to_the_logs(calls, has_hint):
+    listing = build_calls_listing([HostCall("", each) for each in calls], cluster="demo", is_by_id=True)
+    assert ("logs --grep" in "".join(listing.remarks)) == has_hint
+
+
 def test__more_live_calls_than_wanted__those_at_members_and_the_longest_waits_stay():
     running = WAITING._replace(state=CallState.RUNNING, wait_s=0)
     waiting = [WAITING._replace(wait_s=each) for each in (5, 9, 1)]
