@@ -261,7 +261,7 @@ def _advise_service(cause: Cause, reason: str, agent: str) -> str:
     failed = f"`{format_advised_command('calls', '--result', 'failed')}`"
     doctor = f"`{format_advised_command('doctor')}`"
     if cause is Cause.BAD_INPUT and " (id " in reason:
-        call = f"`{_advise_call(reason)}` shows the request, and {logs} may have the error"
+        call = f"`{_advise_call(reason)}` shows its caller and its size, and {logs} may have the error"
         again = f"{start} lets it try again, and {restart} also ends calls that hang"
         return f"correct what that caller sends; {call}; {again}"
     return {

@@ -289,6 +289,8 @@ def _render_gateway(starter: InitialConfig) -> list[str]:
         "    retryWhenNotReady: true  # a request that a loading member turns away is sent again, even a POST",
         f"    {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops when its client leaves",
         "    # maxWaitSeconds: 300  # a request that has waited so long for a member gets status 504",
+        "    # async: true  # a client may submit a request with `Prefer: respond-async`, and poll for its response",
+        "    # callerHeader: X-User  # tells the clients of one address apart",
     ]
 
 

@@ -387,9 +387,10 @@ def format_blockers(found: Sequence[WaitBlocker]) -> str:
 
     The line changes only when the blockers, or the first one's state or reason, change.
     """
-    return escape_unprintable(
-        f"waiting for {summarise_blocker_names(found)}: {format_state(found[0].state)}: {found[0].reason}"
-    )
+    first = found[0]
+    # Why a process once started, such as an old crash, would read as news.
+    reason = "" if first.state == MemberState.SERVING and not first.next_step else f": {first.reason}"
+    return escape_unprintable(f"waiting for {summarise_blocker_names(found)}: {format_state(first.state)}{reason}")
 
 
 def summarise_blocker_names(found: Sequence[WaitBlocker]) -> str:

@@ -1,11 +1,11 @@
 """How a pool treats the calls that a gateway has stored, and which places it tells them."""
 
 import pytest
-from unit.core.balancing.test_pool import connect, enter, leave, offer, queue_of
+from unit.core.balancing.test_pool import connect, enter, leave, offer, queue_of, tick
 
 from quaestor_actors.core.balancing.call_record import CallState
 from quaestor_actors.core.balancing.call_result import End
-from quaestor_actors.core.balancing.pool import Pool
+from quaestor_actors.core.balancing.pool import Orders, Pool
 from quaestor_actors.core.balancing.pool_views import estimate_place
 from quaestor_actors.core.balancing.tally import is_unserved
 
@@ -34,6 +34,19 @@ def test__callers_that_leave__make_only_other_calls_late__and_a_deleted_request_
 
     calls = [enter(pool, now, client=gateway, caller=caller, is_stored=is_stored) for now in (5.1, 9.9)]
     assert leave(pool, running, 10) == [calls[not is_stored]]
+
+
+@pytest.mark.parametrize(("is_stored", "at", "waits"), [(True, 9, True), (True, 6, False), (False, 9, False)])
+def test__repeat_of_an_overdue_stored_request__waits_for_its_end(is_stored, at, waits):
+    pool = Pool([], max_waiting=1000, bad_input_s=600)
+    offer(pool, a=1, b=1, c=1)
+    pool.orders = Orders(max_call_s=120)
+    leave(pool, enter(pool, input=b"good"), 2)
+    first = enter(pool, 3, input=b"bad", is_stored=is_stored)
+    tick(pool, at)
+    repeat, other = (enter(pool, at, input=each, is_stored=is_stored) for each in (b"bad", b"other"))
+    assert (repeat.slot is None, other.slot is None) == (waits, False)
+    assert leave(pool, first, 10) == [repeat] * waits
 
 
 def test__place__counts_the_calls_that_go_first():

@@ -149,6 +149,11 @@ def test__blockers__another_member_that_is_away_holds_back_the_rest() -> None:
     assert next(each.name for each in find_blockers(here(now), of_all, NOW)) == "Worker/4"
 
 
+def test__blockers__a_member_that_still_serves__is_named_without_its_old_reason() -> None:
+    now, of_all = found(member(1), member(2), member(3))
+    assert format_blockers(find_blockers(here(now), of_all, NOW)) == "waiting for Worker/1 and 2 more: serving"
+
+
 def test__blockers__a_member_that_is_not_there_yet() -> None:
     now, of_all = found(member(1, incarnation=2), member(2, incarnation=2))
     assert (
