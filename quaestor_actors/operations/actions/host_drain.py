@@ -36,6 +36,7 @@ from quaestor_actors.operations.queries.etcd_members import fetch_etcd_voters, m
 from quaestor_actors.operations.queries.hosts import LOCAL_HOST_PLACEHOLDER, RunningCluster
 from quaestor_actors.operations.queries.registry_store import query_store
 from quaestor_actors.operations.views.services import describe_stored
+from quaestor_actors.operations.views.text import format_count
 from quaestor_actors.operations.waiting.command_run import CommandRun
 from quaestor_actors.operations.waiting.drain_rules import (
     HostsSnapshot,
@@ -121,6 +122,8 @@ class _Drain:
         self._is_etcd_down = False
         """Whether etcd has failed at the last check for objections, so that a forced drain does without it."""
         self._idle_members: set[str] = set()
+        self._unfinished: list[str] = []
+        """The calls for which a forced drain has not waited."""
         self._has_announced = False
 
     def perform(self, by: str) -> None:
@@ -145,6 +148,9 @@ class _Drain:
         if objections and not self._force:
             undo = format_advised_command("hosts", "undrain", host)
             raise OperationError(f"{host} is drained, but must not be switched off: {objections}; `{undo}` undoes it")
+        if self._unfinished:
+            unfinished = f"--force has stopped waiting while {', '.join(self._unfinished)}"
+            objections = "; ".join(filter(None, (unfinished, objections)))
         result = f", but {objections}" if objections else "" if self._is_removal else ", and may be switched off"
         for each in () if self._is_removal else list_stored(self._cluster, host):
             run.report(f"{each}; none starts until it is undrained, and clients get 503 for them while it is off")
@@ -268,8 +274,8 @@ class _Drain:
         if out_s < CLIENT_UPDATE_DELAY_S:
             yield "clients follow the change"
             return
-        if not self._force or out_s < StopSpec().drain_s:
-            yield from find_gateway_blockers(hosts.tree, out_s)
+        self._unfinished = []
+        yield from self._unless_forced(find_gateway_blockers(hosts.tree, out_s), is_late=out_s >= StopSpec().drain_s)
         servers = {m.member: m.agent for m in hosts.list_servers() if m.member not in self._idle_members}
         request = RunningCallsRequest(request_id="", members=tuple(servers))
         _, answers = self._cluster.ask_hosts({self._host: request}, timeout_s=SLOW_REPLY_TIMEOUT_S)
@@ -287,10 +293,18 @@ class _Drain:
             count, drain_s = calls.get(name), agents[agent].drain_s if agent in agents else 0.0
             if count == 0:
                 self._idle_members.add(name)
-            elif count is not None and (out_s < drain_s or not self._force):
-                yield f"{name} has {count} running {'call' if count == 1 else 'calls'}"
+            elif count is not None:
+                running = f"{name} has {format_count(count, 'running call')}"
+                yield from self._unless_forced([running], is_late=out_s >= drain_s)
             elif out_s < drain_s:
                 yield f"{name} gets {drain_s:g} s, as its load is unknown"
+
+    def _unless_forced(self, blockers: Iterable[str], *, is_late: bool) -> Iterable[str]:
+        """Return the blockers, or keep them for the last line if a forced drain has waited long enough."""
+        if self._force and is_late:
+            self._unfinished += blockers
+            return ()
+        return blockers
 
     def _hand_over_etcd(self, hosts: HostsSnapshot) -> list[str]:
         try:

@@ -211,6 +211,8 @@ def test__two_hosts__a_drain_waits_for_the_slots__and_no_member_rests_without_et
             return done.stdout + done.stderr
 
         assert any("W/1 has 1 running call" in drain(seconds) for seconds in (4, 10, 30))
+        forced = first.run("hosts", "drain", "a2", "--force")
+        assert "a2 is drained, but --force has stopped waiting while W/1 has 1 running call" in forced.stdout
 
         etcd.kill()
         wait_until(lambda: first.status()["registry"]["state"] == "degraded", what="the loss of etcd")
