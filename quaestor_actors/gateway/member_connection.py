@@ -36,7 +36,7 @@ _KEEP_ALIVE_OPTIONS = (socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (sock
 """They find a lost host within `LOST_S`, unless something is still to be sent."""
 _TCP_INFO = struct.Struct("=2xBB52xI")
 """`tcpi_retransmits`, `tcpi_probes` and `tcpi_last_ack_recv` in Linux's `tcp_info`."""
-_LAST_EVENTS = b"data: [DONE]\n\n", b"data: [DONE]\r\n\r\n"
+_LAST_EVENT, _ENDING_BYTES = re.compile(rb"\ndata: ?\[DONE\]"), 32
 _END_OF_HEAD = re.compile(rb"\n\r?\n")
 _BLANKS_BEFORE_COLON = re.compile(rb"(\n[^\s:]+)[ \t]+(?=:)")
 """RFC 9112, section 5.1, has a proxy remove them."""
@@ -58,8 +58,7 @@ class MemberConnection(asyncio.Protocol):
         self.is_complete = False
         self.beginning = b""
         """The first `KEPT_BYTES` of the body."""
-        self.says_done = False
-        """Whether the last event of an OpenAI stream has come. Clients leave then, before the end of the body."""
+        self._ending = b"\n"
         self._method, self._parser = method, httptools.HttpResponseParser(self)
         self._parser.set_dangerous_leniencies(lenient_optional_cr_before_lf=True)
         self._head, self._head_bytes, self._unread, self._failure = b"", 0, bytearray(), ""
@@ -140,6 +139,11 @@ class MemberConnection(asyncio.Protocol):
             self.transport.abort()
         else:
             reset(self.transport)
+
+    @property
+    def says_done(self) -> bool:
+        """Whether the last event of an OpenAI stream has come. Clients leave then, before the end of the body."""
+        return _LAST_EVENT.search(self._ending) is not None
 
     @property
     def ends_with_connection(self) -> bool:
@@ -261,7 +265,7 @@ class MemberConnection(asyncio.Protocol):
         if not self.is_complete:
             self._unread += piece
             self.beginning += piece[: KEPT_BYTES - len(self.beginning)]
-            self.says_done = self.says_done or piece.endswith(_LAST_EVENTS)
+            self._ending = (self._ending + piece[-_ENDING_BYTES:])[-_ENDING_BYTES:]
 
     def on_message_complete(self) -> None:
         self.is_complete = bool(self.status)

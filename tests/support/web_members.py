@@ -112,8 +112,8 @@ class _Handler(BaseHTTPRequestHandler):
         self.answer_watching()
 
     def answer_done(self):
-        """End the body some time after the last event."""
-        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\ne\r\ndata: [DONE]\n\n\r\n")
+        """End the body some time after the last event, which comes in two chunks."""
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n9\r\ndata: [DO\r\n5\r\nNE]\n\n\r\n")
         select.select([self.connection], [], [], 0.2)
         self.wfile.write(b"0\r\n\r\n")
 

@@ -52,7 +52,7 @@ class Harm:
         return bool(self.by_input or self.by_caller)
 
     def watch(self, slot: Slot) -> None:
-        """Hear that a try is abandoned, cut or overdue, or that its process has died."""
+        """Hear that a try is abandoned, cut, overdue or stored, or that its process has died."""
         if self.memory_s:
             of_input = [self.by_input.use(slot.call.input, list)] if slot.call.input else []
             for slots in *of_input, self.by_caller.use(slot.call.caller, list):
@@ -155,7 +155,8 @@ class Harm:
         def matters(slot: Slot) -> bool:
             if slot.death is not None:
                 return slot.death.at > since or slot.call.input in running
-            return self.still_runs(slot) or self.awaits_news(slot, now) or (slot.is_overdue and slot.state in HELD)
+            is_watched = slot.state in HELD and (slot.is_overdue or slot.call.is_stored)
+            return is_watched or self.still_runs(slot) or self.awaits_news(slot, now)
 
         for table in self.by_input, self.by_caller:
             for key, slots in list(table.items()):

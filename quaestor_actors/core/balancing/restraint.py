@@ -43,7 +43,10 @@ def is_repeat(harm: Harm, call: Call, now: float) -> bool:
     if (slots := harm.by_input.get(call.input)) is None:
         return False
     answered_at = harm.find_answer(call)
-    abandoned = [each.since for each in slots if _may_be_given_up(harm, each) and each.since > answered_at]
+    if answered_at == -math.inf and any(each.call.is_stored and each.state in HELD for each in slots):
+        # Its caller may have given it up, which nothing shows.
+        return True
+    abandoned = [each.since for each in slots if harm.takes_room(each) and each.since > answered_at]
     if answered_at > -math.inf and (len(abandoned) <= 1 or call.kinds[-1].answered_at < max(abandoned)):
         # All calls may have this input. It is the cause only if it keeps hanging while others are answered.
         abandoned = []
@@ -52,11 +55,6 @@ def is_repeat(harm: Harm, call: Call, now: float) -> bool:
     deaths, cuts = len(harm.list_fatal(call)), sum(harm.awaits_news(each, now) for each in slots)
     is_running = deaths and any(each.call.input == call.input for one in harm.members.values() for each in one.held)
     return bool(abandoned or is_running or (cuts and cuts + deaths >= MAX_DEATHS))
-
-
-def _may_be_given_up(harm: Harm, slot: Slot) -> bool:
-    """The caller of a stored request gives it up without a sign. So such a try counts once it is overdue."""
-    return harm.takes_room(slot) or (slot.call.is_stored and slot.is_overdue and slot.state in HELD and not slot.death)
 
 
 def find_member_hindrance(harm: Harm, call: Call, member: Member) -> Hindrance | None:

@@ -5,7 +5,7 @@ from unit.core.balancing.test_pool import connect, enter, leave, offer, queue_of
 
 from quaestor_actors.core.balancing.call_record import CallState
 from quaestor_actors.core.balancing.call_result import End
-from quaestor_actors.core.balancing.pool import Orders, Pool
+from quaestor_actors.core.balancing.pool import Pool
 from quaestor_actors.core.balancing.pool_views import estimate_place
 from quaestor_actors.core.balancing.tally import is_unserved
 
@@ -36,15 +36,17 @@ def test__callers_that_leave__make_only_other_calls_late__and_a_deleted_request_
     assert leave(pool, running, 10) == [calls[not is_stored]]
 
 
-@pytest.mark.parametrize(("is_stored", "at", "waits"), [(True, 9, True), (True, 6, False), (False, 9, False)])
-def test__repeat_of_an_overdue_stored_request__waits_for_its_end(is_stored, at, waits):
+@pytest.mark.parametrize(
+    ("is_stored", "digest", "at", "waits"),
+    [(True, b"new", 5, True), (True, b"new", 3.5, False), (True, b"answered", 5, False), (False, b"new", 5, False)],
+)
+def test__late_repeat_of_a_stored_request__waits_for_its_end__unless_it_was_answered(is_stored, digest, at, waits):
     pool = Pool([], max_waiting=1000, bad_input_s=600)
     offer(pool, a=1, b=1, c=1)
-    pool.orders = Orders(max_call_s=120)
-    leave(pool, enter(pool, input=b"good"), 2)
-    first = enter(pool, 3, input=b"bad", is_stored=is_stored)
+    leave(pool, enter(pool, input=b"answered"), 2)
+    first = enter(pool, 3, input=digest, is_stored=is_stored)
     tick(pool, at)
-    repeat, other = (enter(pool, at, input=each, is_stored=is_stored) for each in (b"bad", b"other"))
+    repeat, other = (enter(pool, at, input=each, is_stored=is_stored) for each in (digest, b"other"))
     assert (repeat.slot is None, other.slot is None) == (waits, False)
     assert leave(pool, first, 10) == [repeat] * waits
 
