@@ -46,7 +46,8 @@ def open_regular_file(path: os.PathLike[str] | str) -> BinaryIO:
     mode = os.stat(path).st_mode  # noqa: PTH116 - a text
     if not S_ISREG(mode) and not S_ISDIR(mode):
         raise FileNotFoundError(errno.ENOENT, "not a regular file", os.fspath(path))
-    return open(path, "rb")  # noqa: PTH123 - likewise
+    # `logs` keeps a thousand files open, and Python's own buffer has 128 kB.
+    return open(path, "rb", buffering=8192)  # noqa: PTH123 - likewise
 
 
 def require_answer(path: os.PathLike[str] | str) -> None:
