@@ -58,9 +58,6 @@ COMMANDS: Final = {
 }
 """The script and options of each benchmark, by the name of its result. Those that suffer most from noise come first."""
 
-_EXIT_CODES_WITH_FIGURES: Final = (0, 1)
-"""With 1, a target was missed."""
-
 
 def describe_machine() -> str:
     """Return the processors, memory, kernel and Python of this machine."""
@@ -79,8 +76,8 @@ def record(name: str) -> bool:
     began = datetime.now(UTC)
     words = [sys.executable, *shlex.split(command)[1:]]
     done = subprocess.run(words, cwd=DIRECTORY.parent, stdout=subprocess.PIPE, text=True, check=False)
-    # Python, too, exits with 1 if a script cannot be loaded.
-    if done.returncode not in _EXIT_CODES_WITH_FIGURES or not done.stdout:
+    # A missed target exits with 1, but so does an exception.
+    if done.returncode != int("\nFAIL" in done.stdout):
         print(f"{done.stdout}exit code {done.returncode}: {name}.txt stays as it is", file=sys.stderr, flush=True)
         return False
     header = f"command: {command}\nversion: {VERSION}\nmachine: {describe_machine()}\ndate: {began:%Y-%m-%d}\n"

@@ -99,6 +99,7 @@ class Answers:
 
 def new_memory() -> int:
     """Return the descriptor of new memory, which a child can inherit."""
-    descriptor = os.memfd_create("answers")
+    # Some builds of Python lack `memfd_create`.
+    descriptor = os.open("/dev/shm", os.O_TMPFILE | os.O_RDWR, 0o600)  # noqa: S108 - the file has no name
     os.truncate(descriptor, _BYTES)
     return descriptor
