@@ -77,6 +77,8 @@ class HostCluster(Cluster):
         assert self.launcher is not None
         # Processes that restart others go first.
         self.launcher.kill()
+        # None may see the end of another.
+        self.signal_everything(signal.SIGSTOP)
         self.signal_everything(signal.SIGKILL)
         self.launcher.wait(10)
 
