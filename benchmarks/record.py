@@ -35,6 +35,7 @@ COMMANDS: Final = {
     "unequal": "unequal.py",
     "incidents": "incidents.py",
     "demand": "demand.py",
+    "closed_streams": "closed_streams.py",
     "routes": "routes.py",
     "stored": "stored.py",
     "supervisors": "supervisors.py --measure restart,scale,memory,crash,idle -o short --quick",

@@ -22,7 +22,7 @@ loadBalancerConfig:
   #     sameHostFirst: false               # true: members on the client's host first, until they are full
   #     slowStartSeconds: 0                # a new member's share of the calls grows for this long
   #     requestCapacity:                   # of each member that reports none
-  #     xdsRetries: 4                      # how often an xDS client repeats a call at most
+  #     xdsRetries: 0                      # above 0: its calls may run twice, so xDS clients repeat them
 
 # Services that the balancer knows when it runs alone. It starts and stops none of them.
 agents:

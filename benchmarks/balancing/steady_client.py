@@ -1,7 +1,7 @@
 """A client process that calls a service without pause, whatever becomes of the calls.
 
 First question: `{"balancers": [ADDRESS, ...], "service": NAME, "method": "/SERVICE/METHOD", "channels": CHANNELS}`. For
-each channel, CHANNELS has a name, how often it calls `per_second`, and perhaps `max_tries`. The answer comes when the
+each channel, CHANNELS has a name, how often it calls `per_second`, and perhaps `idempotent`. The answer comes when the
 service has answered each of them; from then on they call.
 
 Second question: anything. Then the calls end, and the answer has them by the names of the channels, each as

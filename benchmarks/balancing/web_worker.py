@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import select
 import signal
 import sys
 import threading
@@ -68,6 +69,9 @@ class _Handler(BaseHTTPRequestHandler):
     def do_POST(self) -> None:
         """The call is the last line of the body, so an incomplete upload causes no work."""
         call = json.loads(self.rfile.read(int(self.headers["Content-Length"])).rpartition(b"\n")[2])
+        if "tokens" in call:
+            self._stream(call["tokens"], call["token_s"])
+            return
         try:
             with _in_use:
                 done = work(call)
@@ -75,6 +79,19 @@ class _Handler(BaseHTTPRequestHandler):
             self.do_GET(status=500)
         else:
             self.do_GET(json.dumps(done).encode())
+
+    def _stream(self, tokens: int, token_s: float) -> None:
+        """Stop when the caller hangs up, as the servers of language models do."""
+        self.send_response(200)
+        self.send_header("Transfer-Encoding", "chunked")
+        self.end_headers()
+        with _in_use:
+            for _ in range(tokens):
+                if select.select([self.connection], [], [], token_s)[0]:
+                    return
+                self.wfile.write(b"6\r\ntoken\n\r\n")
+                self.wfile.flush()
+        self.wfile.write(b"0\r\n\r\n")
 
     def do_PUT(self) -> None:
         size, expected = 0, int(self.headers["Content-Length"])

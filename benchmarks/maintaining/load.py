@@ -48,9 +48,9 @@ def call(file: str, *addresses: str) -> None:
 
     balancers = Balancers([f"{address}:{BALANCER_PORT}" for address in addresses])
     channels = {
-        "sdk": balanced_channel("Versions", balancers, options=KEEPALIVE),
+        "sdk": balanced_channel("Versions", balancers, options=KEEPALIVE, idempotent=True),
         "xds": grpc.insecure_channel("xds:///Versions", options=KEEPALIVE),
-        "once": balanced_channel("Versions", balancers, options=KEEPALIVE, max_tries=1),
+        "once": balanced_channel("Versions", balancers, options=KEEPALIVE),
     }
     methods = {kind: channel.unary_unary("/Versions/Which") for kind, channel in channels.items()}
     for method in methods.values():

@@ -41,6 +41,7 @@ clusterConfig:
 loadBalancerConfig:
   port: {BALANCER_PORT}
   xds: {{port: {XDS_PORT}}}
+  services: {{Versions: {{xdsRetries: 4}}}}
 agents:
   - agentType: LoadBalancer
   - agentType: Versions

@@ -63,6 +63,7 @@ def write_pools(results: Results) -> list[str]:
         *_write_incidents(results["incidents"]),
         *_write_unequal(results["unequal"]),
         *_write_gateway(results["gateway"]),
+        *_write_closed_streams(results["closed_streams"]),
         *_write_routes(results["routes"]),
         *_write_stored(results["stored"]),
         *_write_demand(results["demand"]),
@@ -191,6 +192,18 @@ def _write_gateway(gateway: Result) -> list[str]:
             },
         ),
         f"An upload of 1 GB adds {upload_mb:.0f} MB to the gateway's memory.",
+    )
+
+
+def _write_closed_streams(streams: Result) -> list[str]:
+    rows = {f"{share} % of the users close their stream": streams.read_row(f"{share} % closed") for share in (20, 50)}
+    return write_section(
+        "Closed streams",
+        streams,
+        "Twelve workers stream answers of 3 s, and would stop when they are told. By default they are "
+        "[not told](queue.md#when-a-caller-leaves), and finish answers that nobody reads. The table has the chats that "
+        "a full pool serves in a second.",
+        write_table(["by default", "with `cancelOnDisconnect`"], rows),
     )
 
 

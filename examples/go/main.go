@@ -25,15 +25,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	err = withSlot(ctx, balancer, "Speech", func(address string) error {
+	err = withSlot(balancer, "Speech", time.Minute, func(address string) error {
 		member, err := grpc.Dial(address, grpc.WithInsecure())
 		if err != nil {
 			return err
 		}
 		defer member.Close()
-		answer, err := speech.NewSpeechClient(member).Transcribe(ctx, &speech.Audio{Wav: wav})
+		answer, err := speech.NewSpeechClient(member).Transcribe(context.Background(), &speech.Audio{Wav: wav})
 		if err == nil {
 			fmt.Printf("%s: %s\n", answer.Worker, answer.Text)
 		}

@@ -13,8 +13,9 @@ import (
 )
 
 // withSlot waits for a slot of the service, runs call with the member's address, and gives the slot back.
-func withSlot(ctx context.Context, balancer *grpc.ClientConn, service string, call func(address string) error) error {
-	ctx, cancel := context.WithCancel(ctx)
+// Let call wait for the member's answer. If it gives up, a member without load reports gets a new process.
+func withSlot(balancer *grpc.ClientConn, service string, maxWait time.Duration, call func(address string) error) error {
+	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	stream, err := pb.NewServiceDiscoveryGrpcClient(balancer).TakeSlots(ctx)
 	if err != nil {
@@ -33,13 +34,16 @@ func withSlot(ctx context.Context, balancer *grpc.ClientConn, service string, ca
 		}
 		stream.CloseSend()
 	}()
-	slot := &pb.SlotResponse{}
+	slot, limit := &pb.SlotResponse{}, time.AfterFunc(maxWait, cancel)
 	for slot.Address == "" {
 		if slot, err = stream.Recv(); err != nil {
 			return err
 		} else if slot.Refusal != "" {
 			return status.Error(codes.ResourceExhausted, slot.Refusal)
 		}
+	}
+	if !limit.Stop() {
+		return context.DeadlineExceeded
 	}
 	err = call(slot.Address)
 	ended <- nameEnd(err)

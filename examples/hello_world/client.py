@@ -19,7 +19,10 @@ REQUEST = health_pb2.HealthCheckRequest(service="Worker")
 
 def main() -> int:
     """Ask once a second until Ctrl+C."""
-    with Balancers(sys.argv[1:] or ["127.0.0.1:5150"]) as balancers, balanced_channel("Worker", balancers) as channel:
+    with (
+        Balancers(sys.argv[1:] or ["127.0.0.1:5150"]) as balancers,
+        balanced_channel("Worker", balancers, idempotent=True) as channel,
+    ):
         health = health_pb2_grpc.HealthStub(channel)
         while True:
             try:

@@ -6,6 +6,7 @@
 //
 // A call waits in the queue, goes to the member that the balancer names, and tells the balancer how it has ended. If
 // the balancer is lost, the calls move to the next one with their places and slots. While none answers, they wait.
+const { randomUUID } = require('node:crypto');
 const diagnostics = require('node:diagnostics_channel');
 const net = require('node:net');
 const path = require('node:path');
@@ -28,8 +29,11 @@ const PROBE_MS = 5000;
 const SURVEY_MS = 1000;
 const MAX_FREE_REFUSALS = 10;
 const MAX_UNHEARD = 10000;
+const IDEMPOTENT = 'quaestor-idempotent';
 const CLIENT_NAME = `${path.basename(process.argv[1] ?? 'node')} (pid ${process.pid})`;
-const MEMBER_ERRORS = ['UNKNOWN', 'RESOURCE_EXHAUSTED', 'UNIMPLEMENTED', 'INTERNAL', 'UNAVAILABLE', 'DATA_LOSS'];
+const MEMBER_ERRORS = [
+  'UNKNOWN', 'DEADLINE_EXCEEDED', 'RESOURCE_EXHAUSTED', 'UNIMPLEMENTED', 'INTERNAL', 'UNAVAILABLE', 'DATA_LOSS',
+];
 const CHANNEL_OPTIONS = {
   'grpc.enable_http_proxy': 0,
   'grpc.use_local_subchannel_pool': 1,
@@ -42,19 +46,21 @@ const getState = (stub) => stub.getChannel().getConnectivityState(true);
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 const failure = (code, details) => Object.assign(new Error(`${code} ${status[code]}: ${details}`), { code, details });
 
-function nameEnd(error, stub) {
+// A refusal repeats the call's user-agent. One that the member has only passed on names another address.
+const nameMember = (address) => `quaestor/${address}`;
+
+function nameEnd(error, stub, { address, mayCancel }) {
   if (!error) return 'ANSWERED';
-  if (error.metadata?.get('quaestor-refused').length) return 'REFUSED';
+  if (error.metadata?.get('quaestor-refused')[0]?.split(' ').includes(nameMember(address))) return 'REFUSED';
   const isLost = error.code === status.UNAVAILABLE && stub.getChannel().getConnectivityState(false) !== READY;
-  if (isLost || error.code === status.DEADLINE_EXCEEDED || error.code === status.CANCELLED) return 'ABANDONED';
+  if (isLost || (mayCancel && [status.DEADLINE_EXCEEDED, status.CANCELLED].includes(error.code))) return 'ABANDONED';
   const isLarge = error.code === status.RESOURCE_EXHAUSTED && /larger than max|exceeds (the )?max/.test(error.details);
   return MEMBER_ERRORS.includes(status[error.code]) && !isLarge ? 'FAILED' : 'ANSWERED';
 }
 
-function nameResult(error, end) {
-  if (error?.code === status.DEADLINE_EXCEEDED) return 'expired_running';
-  if (error?.code === status.CANCELLED) return 'cancelled';
-  return end === 'ABANDONED' ? 'failed' : end.toLowerCase();
+function nameResult(error, end, { isLeft }) {
+  if (end !== 'ABANDONED') return isLeft && end === 'ANSWERED' ? 'expired_running' : end.toLowerCase();
+  return { [status.DEADLINE_EXCEEDED]: 'expired_running', [status.CANCELLED]: 'cancelled' }[error.code] ?? 'failed';
 }
 
 // A refusal is an answer, too: a member that drains has stopped listening.
@@ -72,6 +78,7 @@ class Pool {
   #service;
   #methods;
   #background;
+  #idempotent;
   #connectMember;
   #connectBalancer;
   #balancers;
@@ -89,7 +96,9 @@ class Pool {
 
   // Name all balancers of the cluster. `Stub` is the service's client class, and `options` are gRPC's.
   // With `background`, here or for one call, a call takes only a slot that no other wants.
-  constructor(service, Stub, balancers, { credentials, balancerCredentials, options, background = false } = {}) {
+  // With `idempotent`, likewise, it may run twice. Without it, the `idempotency_level` in its proto says so.
+  constructor(service, Stub, balancers, settings = {}) {
+    const { credentials, balancerCredentials, options, background = false, idempotent } = settings;
     if (!Array.isArray(balancers) || !balancers.length || !balancers.every((each) => /.:\d+$/.test(each))) {
       throw new TypeError(`balancers must be a list of at least one 'host:port', got ${JSON.stringify(balancers)}`);
     }
@@ -97,35 +106,47 @@ class Pool {
     this.#service = service;
     this.#methods = Stub.service;
     this.#background = background;
-    this.#connectMember = (address) => new Stub(address, credentials ?? plain, { ...CHANNEL_OPTIONS, ...options });
+    this.#idempotent = idempotent;
+    this.#connectMember = (address) => {
+      const agent = `${options?.['grpc.secondary_user_agent'] ?? ''} ${nameMember(address)}`.trim();
+      return new Stub(address, credentials ?? plain, { ...CHANNEL_OPTIONS, ...options, 'grpc.secondary_user_agent': agent });
+    };
     this.#connectBalancer = (address) => new Balancer(address, balancerCredentials ?? plain, CHANNEL_OPTIONS);
     this.#balancers = [...balancers].sort().map((address) => ({ address, stub: this.#connectBalancer(address) }));
     this.#timer = setInterval(() => this.#tick(), TICK_MS);
     diagnostics.subscribe('net.client.socket', this.#onSocket);
   }
 
-  // Makes a unary call. Its errors have gRPC's `code` and `details`. After UNAVAILABLE, as when a member crashes, it is
-  // repeated up to `maxTries`, so it can run twice. A call that no member has begun costs no try, unless it is
-  // refused very often.
-  async call(method, request, { timeoutMs, metadata = new grpc.Metadata(), maxTries = 2, background } = {}) {
+  // Makes a unary call. Its errors have gRPC's `code` and `details`. A call that no member has begun is repeated,
+  // unless it is refused very often. After UNAVAILABLE, as when a member crashes, or RESOURCE_EXHAUSTED, an idempotent
+  // call is repeated up to `maxTries`, and no other.
+  async call(method, request, { timeoutMs, metadata: given, maxTries = 2, background, idempotent } = {}) {
     if (!(timeoutMs > 0 && timeoutMs < 2 ** 31)) throw new RangeError('give each call a timeoutMs, below 24 days');
     if (!Object.hasOwn(this.#methods, method)) throw new TypeError(`the service has no method ${method}`);
-    const { path: name, requestSerialize, responseDeserialize } = this.#methods[method];
+    const { path: name, requestSerialize, responseDeserialize, options } = this.#methods[method];
+    const metadata = given?.clone() ?? new grpc.Metadata();
+    const [declared] = metadata.get(IDEMPOTENT);
+    // A server may pass its metadata on to a call of which nothing is declared.
+    metadata.remove(IDEMPOTENT);
+    const isInProto = ['NO_SIDE_EFFECTS', 'IDEMPOTENT'].includes(options?.idempotency_level);
+    const isIdempotent = idempotent ?? (declared === undefined ? (this.#idempotent ?? isInProto) : declared === '1');
     // Before it has a slot, so that a bad request does not count against a member.
     const bytes = requestSerialize(request);
     const send = (stub, deadline, done) =>
       stub.makeUnaryRequest(name, () => bytes, responseDeserialize, request, metadata, { deadline }, done);
     const call = { method: name, beganAt: now(), timeoutMs: Math.ceil(timeoutMs), workedMs: 0, avoid: [], reason: '' };
-    call.size = bytes.length;
+    Object.assign(call, { size: bytes.length, requestId: randomUUID(), sent: 0 });
     const [mark] = metadata.get('quaestor-background');
     call.isBackground = Boolean(background ?? (mark === undefined ? this.#background : mark !== '0'));
     let [tries, refusals] = [0, 0];
     const shouldRepeat = (error, end) => {
       const wasBegun = end !== 'UNUSED' && (end !== 'REFUSED' || ++refusals > MAX_FREE_REFUSALS);
-      return !wasBegun || (error.code === status.UNAVAILABLE && ++tries < maxTries);
+      const mayPass = error.code === status.UNAVAILABLE || (error.code === status.RESOURCE_EXHAUSTED && end === 'FAILED');
+      return !call.isLeft && (!wasBegun || (isIdempotent && mayPass && ++tries < maxTries));
     };
     for (;;) {
-      const { error, answer, result } = await this.#try(call, send, shouldRepeat);
+      const left = new Promise((resolve) => (call.leave = resolve));
+      const { error, answer, result } = await Promise.race([left, this.#try(call, send, shouldRepeat)]);
       if (!error) return answer;
       if (result !== 'repeated') throw error;
       call.reason = error.details;
@@ -175,13 +196,17 @@ class Pool {
       this.#connectFailure = '';
       Object.assign(call, { runsAt: address, sentAt: now() });
       if (slot.wantsReceipt) this.#describe(call);
-      const deadline = Date.now() + this.#leftMs(call);
+      // Otherwise only the answer shows that the member is done, so the timeout ends the call for its caller alone.
+      const deadline = slot.mayCancel ? Date.now() + this.#leftMs(call) : Infinity;
+      const timer = slot.mayCancel ? undefined : setTimeout(() => this.#leave(call), this.#leftMs(call));
       const [got, answer] = await new Promise((resolve) => send(stub, deadline, (...both) => resolve(both)));
+      clearTimeout(timer);
       const error = got && call.overrun ? failure(status.DEADLINE_EXCEEDED, call.overrun) : got;
-      end = nameEnd(error, stub);
-      result = error && shouldRepeat(error, end) ? 'repeated' : nameResult(error, end);
+      end = got && call.overrun ? 'ABANDONED' : nameEnd(error, stub, slot);
+      result = error && shouldRepeat(error, end) ? 'repeated' : nameResult(error, end, call);
       call.workedMs += now() - call.sentAt;
-      if (error?.code === status.DEADLINE_EXCEEDED) this.#dropMember(address);
+      call.sent += 1;
+      if (result === 'expired_running') this.#dropMember(address);
       return { error, answer, result };
     } finally {
       result ||= this.#leftMs(call) <= 0 ? 'expired_waiting' : 'cancelled';
@@ -192,6 +217,12 @@ class Pool {
       }
       if (this.#isClosed && !this.#calls.size) this.close();
     }
+  }
+
+  #leave(call) {
+    call.isLeft = true;
+    this.#describe(call);
+    call.leave({ error: failure(status.DEADLINE_EXCEEDED, 'Deadline exceeded') });
   }
 
   async #takeSlot(call) {
@@ -253,10 +284,12 @@ class Pool {
     return call.beganAt + call.timeoutMs - now();
   }
 
-  #describe({ number, method, size, timeoutMs, beganAt, sentAt, workedMs, avoid, runsAt, isBackground }) {
+  #describe(call) {
+    const { number, requestId, method, size, timeoutMs, beganAt, sentAt, workedMs, avoid, runsAt, isBackground } = call;
     const workedNow = workedMs + (runsAt ? now() - sentAt : 0);
     const times = { waitedMs: Math.floor(now() - beganAt), workedMs: Math.floor(workedNow) };
-    this.#write({ call: number, method, size, timeoutMs, ...times, place: beganAt, avoid, runsAt, isBackground });
+    const state = { place: beganAt, avoid, runsAt, isBackground, isLeft: call.isLeft, leftMs: call.isLeft ? timeoutMs : 0 };
+    this.#write({ call: number, requestId, method, size, timeoutMs, tries: call.sent, ...times, ...state });
   }
 
   #write(request) {

@@ -17,6 +17,7 @@ static_resources:
                         - match: { prefix: /Greeter/ }
                           route:
                             cluster: Greeter # the name of the service
+                            # A greeting may run twice. For other calls, leave `reset` and `unavailable` out.
                             retry_policy: { retry_on: "connect-failure,refused-stream,reset,unavailable", num_retries: 1 }
                 http_filters:
                   - name: json

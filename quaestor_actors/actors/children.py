@@ -57,8 +57,9 @@ class ChildActors:
         on_change: Callable[[], None],
         on_removed: Callable[[str], None],
         on_all_stopped: Callable[[], None],
+        awaits_callers: Callable[[str], bool],
     ) -> None:
-        self._owner = owner
+        self._owner, self._awaits_callers = owner, awaits_callers
         self._on_ready, self._on_change = on_ready, on_change
         self._on_removed, self._on_all_stopped = on_removed, on_all_stopped
         self.state = child_actors.create_supervisor_state(())
@@ -168,8 +169,12 @@ class ChildActors:
         samples = {process: env.read_activity(process) for process in set(processes.values())}
         activities = {name: sample for name, process in processes.items() if (sample := samples[process])}
         busy_s = env.measure_own_busy_s() if activities else 0.0
+        waiting = frozenset(filter(self._awaits_callers, suspects))
+        passed = child_actors.ActorDeadlinePassed(
+            activities=activities, supervisor_busy_s=busy_s, awaiting_callers=waiting
+        )
         # An actor whose deadline has passed only since `now` was not checked, and must not be judged.
-        self._decide(child_actors.ActorDeadlinePassed(activities=activities, supervisor_busy_s=busy_s), now)
+        self._decide(passed, now)
 
     def _decide(self, event: child_actors.Event, now: float | None = None) -> None:
         before = self.state.children

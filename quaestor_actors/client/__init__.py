@@ -18,9 +18,11 @@ from quaestor_actors.client.errors import (
 from quaestor_actors.client.routing import BACKGROUND
 from quaestor_actors.client.service_discovery import ServiceDiscovery
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.util.idempotency import IDEMPOTENT
 
 __all__ = [
     "BACKGROUND",
+    "IDEMPOTENT",
     "BalancerFailure",
     "Balancers",
     "BalancersUnavailableError",

@@ -9,7 +9,7 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext, suppress
 from functools import partial, partialmethod
 from typing import Any, Self
@@ -44,13 +44,13 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
     idle_s: float = 60.0,
     xds: bool = True,
     background: bool = False,
+    idempotent: bool | None = None,
 ) -> grpc.Channel:
     """Return a channel for generated stubs that sends each call to the best location of the service.
 
-    A call that fails with UNAVAILABLE or RESOURCE_EXHAUSTED before the first response message is retried at another
-    location, within its own deadline. Use this only for calls that may run twice: a server that dies may have done part
-    of the work. For other calls, set `max_tries` to 1. A call that no server has begun is retried even then. Futures
-    and calls with a stream of requests are begun only once.
+    A call that no server has begun is retried at another location, within its own deadline. One that a server may have
+    begun is retried only if it is declared idempotent, and has failed with UNAVAILABLE or RESOURCE_EXHAUSTED before the
+    first response message. Futures and calls with a stream of requests are begun only once.
 
     While no balancer answers, calls go to the last known locations. If there is none, the call fails with a
     `ClientError`, which is a `grpc.RpcError` like any other. A future or a stream then fails at once, when it is made.
@@ -65,19 +65,21 @@ def balanced_channel(  # noqa: PLR0913 - those of gRPC's channels, and a few of 
         credentials: For locations with TLS; None: plain text. A balancer does not say which one a location needs.
         options: gRPC's channel options for the connections to locations.
         compression: The default of the calls.
-        max_tries: The most tries of one call that a server may begin.
+        max_tries: The most tries of an idempotent call that a server may begin.
         stick_s: For how long calls go to the same location before the channel chooses again; 0: for one call.
         idle_s: The next call closes connections that no call has used for this long.
         xds: False: ask a balancer before each call, if all members report their load.
         background: In a queue, the calls take only slots that no other call wants. For one call, put `BACKGROUND`
             into its metadata.
+        idempotent: Whether the calls may run twice; None: those whose method has an `idempotency_level` in its proto.
+            For one call, put `IDEMPOTENT` into its metadata.
 
     Raises:
         TypeError: `balancers` is no `Balancers` object.
         ValueError: `max_tries` is below 1.
     """
     settings = {"max_tries": max_tries, "stick_s": stick_s, "idle_s": idle_s, "xds": xds, "background": background}
-    return _BalancedChannel(service, balancers, credentials, options, compression, **settings)
+    return _BalancedChannel(service, balancers, credentials, options, compression, idempotent=idempotent, **settings)
 
 
 _Method = BaseMethod["_BalancedChannel"]
@@ -161,9 +163,13 @@ class _Call:
         """Make gRPC's own call by a method of its multi-callable, such as `future`."""
         bind = getattr(attempt.connection.channel, self.method.kind)
         send = getattr(bind(self.method.name, self._serializer, self.deserializer), way)
-        timeout_s = self.tries.remaining_s(time.monotonic())
+        request = self._stream_requests() if self.method.streams_requests else self.request
         with bypass_interceptors() if self._is_untraced else nullcontext():
-            return send(self.request, timeout=timeout_s, metadata=self.tries.metadata, **self._options)
+            return send(request, timeout=attempt.timeout_s, metadata=self.tries.metadata, **self._options)
+
+    def _stream_requests(self) -> Iterator[Any]:
+        yield from self.request
+        self.tries.has_all_requests = True
 
 
 class _BalancedChannel(BaseChannel, grpc.Channel):
@@ -207,7 +213,10 @@ class _BalancedChannel(BaseChannel, grpc.Channel):
     def make_call(self, call: _Call) -> Any:
         try:
             while True:
-                attempt = self._route(call.tries)
+                if (attempt := self._route(call.tries)).is_followed:
+                    runner = CallRunner(self.router, call.tries, ask=self._ask, send=partial(call.send, "future"))
+                    runner.send(attempt)
+                    break
                 try:
                     result = call.send("with_call", attempt)
                 except grpc.RpcError as error:
@@ -224,6 +233,10 @@ class _BalancedChannel(BaseChannel, grpc.Channel):
         except BaseException:
             self.router.abandon(call.tries)
             raise
+        try:
+            return (ended := runner.wait()).result(), ended
+        finally:
+            runner.cancel()
 
     def start_call(self, call: _Call, way: str) -> BalancedCall:
         runner = CallRunner(self.router, call.tries, ask=self._ask, send=partial(call.send, way))

@@ -13,11 +13,15 @@ from quaestor_actors.client.connections import ChannelPool, open_channel
 from quaestor_actors.client.messages import Codec
 from quaestor_actors.client.paths import mark_sockets
 from quaestor_actors.client.retries import CallTries
-from quaestor_actors.client.routing import AskBalancer, Router
+from quaestor_actors.client.routing import AskBalancer, Router, read_metadata
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.status import name_member
+from quaestor_actors.util.idempotency import IDEMPOTENT
 
 GrpcChannelOptions = Iterable[tuple[str, Any]]
 ChannelT = TypeVar("ChannelT", bound="BaseChannel")
+
+_IDEMPOTENT_KEYS = IDEMPOTENT[0], IDEMPOTENT[0].encode()
 
 
 class BaseChannel:
@@ -34,19 +38,22 @@ class BaseChannel:
         idle_s: float,
         xds: bool,
         background: bool,
+        idempotent: bool | None,
     ) -> None:
         if not hasattr(balancers, "watches"):
             raise TypeError(f"balancers must be an object such as Balancers(['host:port']), got {balancers!r}")
         if max_tries < 1:
             raise ValueError(f"max_tries must be at least 1, got {max_tries!r}")
         api, options = grpc.aio if isinstance(self, grpc.aio.Channel) else grpc, tuple(options)
-        connections = ChannelPool[ServiceLocation, Any](
-            lambda at: open_channel(api, at.address, credentials, mark_sockets(at, options), compression), idle_s=idle_s
-        )
+
+        def connect(at: ServiceLocation) -> Any:
+            return open_channel(api, at.address, credentials, mark_sockets(at, name_member(at, options)), compression)
+
+        connections = ChannelPool[ServiceLocation, Any](connect, idle_s=idle_s)
         self.router = Router(
             service, balancers.watches, connections, stick_s=stick_s, may_skip_balancer=xds, is_background=background
         )
-        self._balancers, self.max_tries = balancers, max_tries
+        self._balancers, self.max_tries, self.is_idempotent = balancers, max_tries, idempotent
         # By method, because a program may make a stub for each call.
         self.durations: defaultdict[str, UsualDuration] = defaultdict(UsualDuration)
 
@@ -74,13 +81,19 @@ class BaseMethod(Generic[ChannelT]):
 
     def begin(self, name: str, timeout_s: float | None, metadata: Any, *, waits: bool | None, tries: int) -> CallTries:
         """`waits` is `wait_for_ready`. With it, gRPC itself would wait for one member while others are ready."""
+        mark = read_metadata(metadata := tuple(map(tuple, metadata or ())), IDEMPOTENT[0])
+        if mark is not None:
+            # A server may pass its metadata on to a call of which nothing is declared.
+            metadata = tuple(each for each in metadata if each[0] not in _IDEMPOTENT_KEYS)
         return CallTries(
             self.channel.router.budget,
             max_tries=1 if self.streams_requests else tries,
             timeout_s=timeout_s,
             method=name,
-            metadata=tuple(map(tuple, metadata or ())),
+            metadata=metadata,
             wait_for_ready=waits,
             usual_duration=self.channel.durations[name] if self.kind == "unary_unary" else None,
-            can_repeat=not self.streams_requests,
+            streams_requests=self.streams_requests,
+            streams_responses=self.kind.endswith("_stream"),
+            is_idempotent=self.channel.is_idempotent if mark is None else mark == b"1",
         )

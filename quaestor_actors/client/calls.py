@@ -1,6 +1,7 @@
 """Futures and response streams of the synchronous balanced channel.
 
-Each wraps gRPC's own call of the current attempt, and has the same interface.
+Each wraps gRPC's own call of the current attempt, and has the same interface. If that attempt `is_followed`,
+a deadline or a cancellation ends only the wrapper, and gRPC's call goes on to its end.
 """
 
 from __future__ import annotations
@@ -11,18 +12,23 @@ import threading
 import time
 import weakref
 from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import nullcontext, suppress
 from functools import partial
+from operator import methodcaller
 from typing import Any
 
 import grpc
 
-from quaestor_actors.client.errors import CallCancelledError, ClientError, CodecError, to_client_error
+from quaestor_actors.client.errors import CallCancelledError, CallExpiredError, ClientError, CodecError, to_client_error
 from quaestor_actors.client.green_threads import run_blocking
 from quaestor_actors.client.messages import Codec, convert
 from quaestor_actors.client.retries import STATUS_LAG_S, CallTries
 from quaestor_actors.client.routing import AskBalancer, Attempt, Router, Steps
 from quaestor_actors.client.service_location import ServiceLocation
+from quaestor_actors.client.status import UNSENDABLE
 from quaestor_actors.client.waiting import Callbacks, Wait, get_timers
+from quaestor_actors.util.time_to_finish import ABANDONED_STREAM_S
 
 
 class CallRunner:
@@ -51,6 +57,10 @@ class CallRunner:
         """Those of the router, while the call waits in the background. Only the timers' thread takes them."""
         self._cancel_timer: Callable[[], object] | None = None
         """Set while they wait for a time."""
+        self._followed: Attempt[grpc.Channel] | None = None
+        """The current try, if it is followed, and its caller still waits."""
+        self._reading = threading.Lock()
+        self._is_stream = self._has_answer = False
 
     def __repr__(self) -> str:
         return "<call that waits for a location>" if self._call is None else repr(self._call)
@@ -61,6 +71,7 @@ class CallRunner:
 
     def watch_responses(self, deserializer: Codec) -> Codec:
         """Return the deserializer for a stream. gRPC calls it before it tells of the stream's end."""
+        self._is_stream = True
         # gRPC's call keeps the function, and a cycle would keep the request until a garbage collection.
         return partial(CallRunner._receive, weakref.proxy(self), deserializer)
 
@@ -68,7 +79,7 @@ class CallRunner:
         while True:
             call = self._await_call()
             try:
-                return next(call)
+                return self._ask_call(call, self._read)
             except grpc.RpcError, StopIteration:
                 if self._proves_final(call):
                     raise
@@ -76,7 +87,7 @@ class CallRunner:
     def read_metadata(self) -> Any:
         """Return the initial metadata. Once the caller has seen any, the try is final."""
         while True:
-            metadata = (call := self._await_call()).initial_metadata()
+            metadata = self._ask_call(call := self._await_call(), methodcaller("initial_metadata"))
             if not metadata and self.tries.can_repeat:
                 self._proves_final(call, STATUS_LAG_S)
             with self._changed:
@@ -92,10 +103,14 @@ class CallRunner:
 
     def cancel(self) -> bool:
         """Return False if the call has already ended."""
+        if self._has_ended and self._steps is None:
+            return False
+        if self._leave(error := CallCancelledError("Locally cancelled by application!")):
+            return True
         with self._changed:
             self.tries.can_repeat = False
             if (call := self._call) is None:
-                self._call = CallCancelledError("Locally cancelled by application!")
+                self._call = error
         if call is not None and not call.cancel():
             return False
         if self._steps is not None:
@@ -111,20 +126,75 @@ class CallRunner:
             return not self._has_ended
 
     def send(self, attempt: Attempt[grpc.Channel]) -> None:
-        call = self._send(attempt)
+        try:
+            call = self._send(attempt)
+        except TypeError, ValueError:
+            self._router.end(attempt, UNSENDABLE)
+            raise
         with self._changed:
             is_cancelled = self._call is not None
             if not is_cancelled:
-                self._call = call
+                self._call, self._followed = call, attempt if attempt.is_followed else None
                 self._changed.notify_all()
         if is_cancelled:
-            call.cancel()
+            self._let_go(attempt, call)
+        elif attempt.is_followed and (left_s := self.tries.remaining_s(time.monotonic())) is not None:
+            _limit(call, left_s, lambda: self._leave(CallExpiredError()))
         call.add_done_callback(partial(self._on_done, attempt))
 
     def route_later(self) -> None:
         """Begin the next try without blocking the caller, or gRPC's own thread."""
         self._steps = steps = self._router.route(self.tries)
         get_timers().call_soon_threadsafe(self._context.run, self._advance, steps.__next__)
+
+    # A caller that leaves
+
+    def _leave(self, error: ClientError) -> bool:
+        """End a followed try for its caller, and return False if there is none."""
+        with self._changed:
+            if (attempt := self._followed) is None:
+                return False
+            call, self._call, self._followed = self._call, error, None
+        self._let_go(attempt, call)
+        self._finish()
+        return True
+
+    def _let_go(self, attempt: Attempt[grpc.Channel], call: Any) -> None:
+        """A member must not take a part of the requests for all, so such a call is cancelled in any case."""
+        if attempt.is_followed:
+            self._router.leave(attempt, has_answer=self._has_answer)
+        if not (attempt.is_followed and self.tries.has_all_requests):
+            call.cancel()
+        elif self._is_stream:
+            _limit(call, ABANDONED_STREAM_S, call.cancel)
+            threading.Thread(target=self._read_to_end, args=(call,), name="responses", daemon=True).start()
+
+    def _ask_call(self, call: Any, ask: Callable[[Any], Any]) -> Any:
+        """Nothing but its end wakes a thread that waits in gRPC's call. So another thread waits in a followed one."""
+        if self._followed is None and self._call is call:
+            return ask(call)
+        answer = Future[Any]()
+
+        def wait() -> None:
+            try:
+                answer.set_result(ask(call))
+            except Exception as error:  # noqa: BLE001 - the caller gets it, also StopIteration
+                answer.set_exception(error)
+            with self._changed:
+                self._changed.notify_all()
+
+        threading.Thread(target=contextvars.copy_context().run, args=(wait,), name="responses", daemon=True).start()
+        self._wait_for(lambda: answer.done() or isinstance(self._call, ClientError))
+        return ask(self._call) if isinstance(self._call, ClientError) else answer.result()
+
+    def _read(self, call: Any) -> Any:
+        with nullcontext() if isinstance(call, ClientError) else self._reading:
+            return next(call)
+
+    def _read_to_end(self, call: Any) -> None:
+        with suppress(grpc.RpcError, StopIteration):
+            while True:
+                self._read(call)
 
     # On the timers' thread
 
@@ -174,7 +244,9 @@ class CallRunner:
         get_timers().call_soon_threadsafe(self._context.run, self._advance, resume)
 
     def _receive(self, deserializer: Codec, data: bytes) -> Any:
-        self.tries.can_repeat, call = False, self._call
+        self.tries.can_repeat, self._has_answer, call = False, True, self._call
+        if isinstance(call, ClientError):
+            return data
         # gRPC would leave the call open, and with it its slot.
         if (response := convert(data, deserializer)) is None and call.cancel():
             self._fail(CodecError("Exception deserializing response!"), replacing=call)
@@ -183,7 +255,7 @@ class CallRunner:
     def _on_done(self, attempt: Attempt[grpc.Channel], call: Any) -> None:
         status, location = attempt.read_status(call), attempt.connection.location
         with self._changed:
-            is_current = self._call is call
+            is_current, self._followed = self._call is call, None
             should_retry = is_current and self.tries.should_retry(status, location)
             if should_retry:
                 self._call = None
@@ -228,6 +300,11 @@ class CallRunner:
         (runner or Callbacks()).run(callbacks)
         with self._changed:
             self._changed.notify_all()
+
+
+def _limit(call: Any, seconds: float, end: Callable[[], object]) -> None:
+    cancel_timer = get_timers().call_later(seconds, end)
+    call.add_done_callback(lambda _: cancel_timer())
 
 
 class BalancedCall(grpc.RpcError, grpc.Call, grpc.Future):  # type: ignore[type-arg] # generic only in the stubs

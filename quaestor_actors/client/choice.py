@@ -79,6 +79,7 @@ class Member:
     share: float | None = None
     """None is the full share."""
     is_local: bool = False
+    has_gate: bool = False
     reported_load: float = 0.0
     """The member's own measure of its load, as a number of running calls."""
     other_hosts_calls: int = 0
@@ -135,7 +136,7 @@ class Picker:
         """It also has those that are not listed, but have running calls."""
 
         self.affinity_key = ""
-        self.has_queue = False
+        self.has_queue = self.has_only_gateway = False
         self.queue_balancers: tuple[str, ...] = ()
         self._same_host_first = False
         self._has_custom_ranking = False
@@ -290,6 +291,7 @@ class Picker:
         self.affinity_key, self._same_host_first = answer.affinity_key, answer.same_host_first
         self._has_custom_ranking = answer.has_own_ranking
         self.has_queue, self.queue_balancers = answer.has_queue, tuple(answer.queue_balancers)
+        self.has_only_gateway = answer.has_only_gateway
         self._all_report_load = all(each.reports_load for each in answer.members)
 
         listed: dict[Member, MemberMsg] = {}
@@ -298,7 +300,7 @@ class Picker:
             if (member := self._known.get(location)) is None:
                 member = self._known[location] = Member(location)
             member.capacity, member.is_local = max(1, message.capacity), message.host_name in local_hosts
-            member.share = message.share if message.HasField("share") else None
+            member.share, member.has_gate = message.share if message.HasField("share") else None, message.has_gate
             listed[member] = message
         self._known = {location: each for location, each in self._known.items() if each in listed or each.running}
         mean_capacity = sum(each.capacity for each in listed) / max(1, len(listed))

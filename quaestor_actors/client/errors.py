@@ -83,6 +83,13 @@ class CallCancelledError(ClientError):
         return True
 
 
+class CallExpiredError(ClientError):
+    """A call has reached its deadline at a member that was not told of it. The text is that of gRPC's own error."""
+
+    def __init__(self) -> None:
+        super().__init__(grpc.StatusCode.DEADLINE_EXCEEDED, "Deadline Exceeded")
+
+
 class CodecError(ClientError):
     """A serializer or a deserializer has failed. The text is that of gRPC's own error."""
 

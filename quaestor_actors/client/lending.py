@@ -84,10 +84,10 @@ class Lender(BaseRouter):
         self.watch.end_call(loan.member, has_failed=None, lag=None, now=time.monotonic())
         self.watch.slots.leave(loan.ticket, end, is_repeated=is_repeated)
 
-    def count(self, tries: CallTries, end: End) -> None:
+    def count(self, tries: CallTries, end: End, ended_at: float | None = None) -> None:
         """Have a call counted that has ended without a place in the queue, also if no other call follows."""
         with self.watch.lock:
-            self.watch.slots.report(tries, end)
+            self.watch.slots.report(tries, end, ended_at)
             self.watch.slots.link.start()
 
     def line_up(self, tries: CallTries, wake: Wake, *, is_background: bool) -> None:
@@ -194,12 +194,26 @@ class BaseSlot:
         if is_error and loan.ticket.overrun:
             self._lender.take_back(loan, End.EXPIRED_RUNNING)
             raise OverrunError(loan.ticket.overrun) from error
-        if self.failed or (self.failed is None and is_error):
+        if _is_timeout(error):
+            self._lender.take_back(loan, End.EXPIRED_RUNNING)
+        elif self.failed or (self.failed is None and is_error):
             self._lender.take_back(loan, End.FAILED)
         elif error is None or is_error:
             self._lender.take_back(loan, End.ANSWERED)
         else:
             self._lender.take_back(loan, End.CANCELLED)
+
+
+def _is_timeout(error: BaseException | None) -> bool:
+    """The member may still work then. Each library has a class of its own for that, but they name it alike."""
+    while error is not None:
+        is_expired = (
+            isinstance(error, grpc.Call | grpc.aio.AioRpcError) and error.code() is grpc.StatusCode.DEADLINE_EXCEEDED
+        )
+        if is_expired or any("Timeout" in each.__name__ for each in type(error).__mro__):
+            return True
+        error = error.__context__
+    return False
 
 
 class Slot(BaseSlot):

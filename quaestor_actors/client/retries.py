@@ -1,7 +1,7 @@
 """Decides whether a failed call is repeated.
 
-A call that no server has begun is repeated for free. One that was sent may have been worked on, or may even have ended
-its server, so its tries are limited, and so are those of its whole channel.
+A call that no server has begun is repeated for free. One that was sent may have been worked on, so it is repeated only
+if it is declared idempotent. It may even have ended its server, so its tries are limited, as are those of its channel.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from quaestor_actors.client.errors import (
 from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.client.status import Status
 from quaestor_actors.core.balancing.call_result import End
+from quaestor_actors.util.idempotency import is_declared_in_proto
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 
 REDISCOVERY_DELAY_S = 0.15
@@ -71,7 +72,9 @@ class CallTries:
         metadata: Iterable[tuple[str, Any]] | None = None,
         wait_for_ready: bool | None = False,
         usual_duration: UsualDuration | None = None,
-        can_repeat: bool = True,
+        streams_requests: bool = False,
+        streams_responses: bool = False,
+        is_idempotent: bool | None = None,
         caller: str = "",
         request_id: str = "",
         size: int | None = None,
@@ -105,12 +108,15 @@ class CallTries:
         self.is_stored = False
         """Whether a gateway has the call on its disk."""
         self.patience_s = self.left_s = 0.0
-        """How long a gateway's caller says that it waits, and the age at which it has left unanswered; or 0."""
+        """How long a gateway's caller says that it waits, and the age at which a caller has left unanswered; or 0."""
         self.sent, self.worked_s, self.last_address = 0, 0.0, ""
         """How many of its ended tries have used a slot, their time at members, and the member of the last one."""
         self.is_uncounted = False
         """A queue was told that another try follows, and has not heard of the call since."""
-        self.can_repeat = can_repeat
+        self._is_idempotent = is_idempotent
+        """With None, the proto of its method says."""
+        self.has_all_requests, self.streams_responses = not streams_requests, streams_responses
+        self.can_repeat = not streams_requests
         """False once a response has come, and for a stream of requests, which even a try without a server uses up."""
         self.metadata = metadata
         self.wait_for_ready = bool(wait_for_ready)
@@ -173,6 +179,8 @@ class CallTries:
             is_free = self._free_repeats > 0 and (is_new or (self.is_queued and end is End.REFUSED))
             self._free_repeats -= is_free
             self._left -= not is_free
+        elif not (is_declared_in_proto(self.method) if self._is_idempotent is None else self._is_idempotent):
+            return False
         elif end is End.LOST:
             # The call itself may end each server that gets it. The other calls of a server that has ended come all at
             # once and only once, so they need no budget.

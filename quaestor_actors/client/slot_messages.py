@@ -18,6 +18,7 @@ _WIRE_ENDS = {
     End.ANSWERED: SlotRequest.ANSWERED,
     End.REJECTED: SlotRequest.ANSWERED,
     End.UNREAD: SlotRequest.ANSWERED,
+    End.LATE: SlotRequest.ANSWERED,
     End.FAILED: SlotRequest.FAILED,
     End.REFUSED: SlotRequest.REFUSED,
     End.CANCELLED: SlotRequest.ABANDONED,
@@ -45,7 +46,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
     limit_ms = math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 else 0
     request.timeout_ms, request.max_wait_ms = (limit_ms, 0) if tries.limits_work else (0, limit_ms)
     request.is_background, request.patience_ms = ticket.turn.is_background, _to_ms(tries.patience_s)
-    request.input, request.left_ms = tries.input, _to_ms(tries.left_s)
+    request.input, request.left_ms, request.is_left = tries.input, _to_ms(tries.left_s), ticket.is_left
     request.avoid.extend(each.address for each in ticket.avoided)
     if ticket.member is not None:
         request.runs_at, request.running_ms = ticket.member.location.address, _to_ms(now - (ticket.used_at or now))
@@ -55,7 +56,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
 def describe_end(ticket: Ticket, end: End, *, is_repeated: bool) -> SlotRequest:
     request = SlotRequest(call=ticket.number, end=_WIRE_ENDS[end], result="repeated" if is_repeated else end.result)
     request.is_rejected, request.left_ms = end in _CALLERS_FAULTS, _to_ms(ticket.tries.left_s)
-    request.is_cut = ticket.is_cut
+    request.is_cut, request.is_unavailable, request.tries = ticket.is_cut, ticket.is_unavailable, ticket.tries.sent
     if end is End.UNREACHED and ticket.member is not None:
         request.avoid.append(ticket.member.location.address)
     return request

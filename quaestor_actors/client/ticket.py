@@ -16,7 +16,8 @@ from quaestor_actors.core.balancing.turn import Turn
 PATIENCE_S = 3.0
 """Without a balancer, a call waits so long for a free member, or for a quarter of its timeout.
 
-Then a process that has no running call sends one anyway. Otherwise the process that frees a slot would always take it.
+Then a process that has no running call sends one to a member's gate. Otherwise the process that frees a slot would
+always take it.
 """
 
 
@@ -35,10 +36,18 @@ class Ticket:
     """Its input is the cause of the refusal."""
     is_cut: bool = False
     """A gateway's connection to its member has broken."""
+    is_unavailable: bool = False
+    """Its member has answered with status 503."""
     member: Member | None = None
     """Where the call has its slot. The picker counts it from then on."""
     lapses_at: float = math.inf
     wants_receipt: bool = False
+    may_cancel: bool = False
+    """Whether the queue sees the end of the member's work without this client."""
+    is_left: bool = False
+    """Nobody waits for the call any more."""
+    is_late: bool = False
+    """That is because of its deadline."""
     has_receipt: bool = False
     """Its own, or that of the call from which it has its slot. A gateway's call counts as having one."""
     pass_on_s: float = 0.0

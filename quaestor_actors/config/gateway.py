@@ -99,6 +99,7 @@ def build_gateways(
             # The gateway does not know which agent a member belongs to.
             max_call_s=max_call_s if limits and all(limits) else None,
             probe_paths=tuple(sorted({at for each in paths for at in (HEALTH_PATHS if each == AUTO_PATH else [each])})),
+            cancels_on_disconnect=balancer.find_service(name).cancels_on_disconnect,
             loading_s=startup_s if section.keys.retry_when_not_ready else 0.0,
             path_prefix=section.keys.path_prefix and section.keys.path_prefix.removesuffix("/"),
             service=service,

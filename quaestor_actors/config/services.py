@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 _TYPO_SIMILARITY: Final = 0.8
 """`Greter` and `Greeter` are more similar than this."""
 
-_QUEUE_KEYS: Final = frozenset({"order", "maxWaitingCalls", "badInputSeconds", "queueHosts"})
+_QUEUE_KEYS: Final = frozenset({"order", "maxWaitingCalls", "cancelOnDisconnect", "badInputSeconds", "queueHosts"})
 _GATEWAY_PACKAGES: Final = ("aiohttp", "httptools", "uvloop")
 _MODEL_PACKAGES: Final = ("msgspec", "python-multipart")
 
@@ -63,7 +63,8 @@ def read_services(
         if gateway and not keys.queue and "queue" not in section.invalid_keys:
             report.add_error(section.entries["gateway"].key_place, "needs the service's queue; add queue: true")
         queue_hosts[name] = section.get_valid_entry("queueHosts")
-        service = build_spec(ServiceSpec, keys, name=name, order=keys.order.value)
+        cancels = keys.cancel_on_disconnect or (gateway is not None and gateway.keys.cancel_on_disconnect)
+        service = build_spec(ServiceSpec, keys, name=name, order=keys.order.value, cancels_on_disconnect=cancels)
         places[name] = place
         if service != ServiceSpec(name=name):
             services.append(service)

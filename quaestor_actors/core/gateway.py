@@ -87,14 +87,17 @@ def may_hand_over(one: str, other: str, port: int) -> bool:
     return name_shared_gateway(port) in {one, other} and (one.endswith("-gateway") or other.endswith("-gateway"))
 
 
-def is_free_path(path: str, patterns: Iterable[str]) -> bool:
-    """A pattern may end with `*`. What that stands for must not lead to another path, however a server reads it."""
-    return any(
-        path.startswith(each[:-1]) and not any(map(path[len(each) - 1 :].__contains__, ("..", "%", "\\")))
-        if each.endswith("*")
-        else path == each
-        for each in patterns
-    )
+def is_free_path(method: str, path: str, patterns: Iterable[str]) -> bool:
+    """A pattern is for GET and HEAD, unless it begins with a method."""
+    reads = method in {"GET", "HEAD"}
+    return any(_fits(f"{method} {path}", each) or (reads and _fits(path, each)) for each in patterns)
+
+
+def _fits(text: str, pattern: str) -> bool:
+    """What a `*` at the end stands for must not lead to another path, however a server reads it."""
+    if not pattern.endswith("*"):
+        return text == pattern
+    return text.startswith(pattern[:-1]) and not any(map(text[len(pattern) - 1 :].__contains__, ("..", "%", "\\")))
 
 
 class Sign(StrEnum):

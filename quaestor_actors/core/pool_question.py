@@ -77,7 +77,9 @@ class PoolAnswer(WireMessage):
     next_overrun_s: float = ASK_INTERVAL_S
     """The next one is at least so far away."""
     taken: tuple[str, ...] = ()
-    """The closed members for which callers still wait."""
+    """The closed members whose slots are held by calls within `max_call_s`."""
+    awaited: tuple[str, ...] = ()
+    """Those of `taken` for which a caller still waits."""
     stuck: tuple[str, ...] = ()
     """The closed members whose calls have all exceeded `max_call_s`. A balancer of 0.5.0 also guesses without it."""
     answered_s: Mapping[str, float] = field(default_factory=dict)
@@ -90,6 +92,10 @@ class PoolAnswer(WireMessage):
     """The value of a `Blame` for each of `crashed`."""
     spoiled: Mapping[str, str] = field(default_factory=dict)
     """The serving members that need a new process, each with the reason."""
+    blocked: Mapping[str, str] = field(default_factory=dict)
+    """The same, for those that get no call until then."""
+    doubted: tuple[str, ...] = ()
+    """The serving members whose health check should run now."""
 
 
 NO_ANSWER = PoolAnswer(is_known=False)

@@ -546,8 +546,8 @@ class ServiceSpec:
 
     If it is set, the balancer's method `DiscoverTopServices` also returns such members.
     """
-    xds_retries: int = 4
-    """The maximum number of times that an xDS client repeats a call. gRPC allows no more than 4."""
+    xds_retries: int = 0
+    """How often an xDS client may repeat a call that its metadata does not declare idempotent."""
     has_queue: bool = False
     """Whether calls wait at the balancer until a member has a free slot."""
     max_waiting_calls: int = 1_000
@@ -560,6 +560,8 @@ class ServiceSpec:
     """The hosts that may have its queue, best first. Empty for all."""
     order: str = CallOrder.FIRST_COME.value
     """The value of a `CallOrder`. It is plain text, because an earlier version could not unpickle that class."""
+    cancels_on_disconnect: bool = False
+    """Whether its members end their work on a call when that is cancelled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -46,6 +46,8 @@ class Step(StrEnum):
     """The request has a slot. It is sent only after this step is on the disk."""
     RETURN = auto()
     """The member has not begun the request."""
+    REPEAT = auto()
+    """Counts an attempt at which the member has turned the request away."""
     INTERRUPT = auto()
     """Nobody will learn what the member has done with the request."""
     END = auto()
@@ -62,6 +64,7 @@ class Outcome:
     text: str = ""
     file_bytes: int = 0
     """Those of the answer's file."""
+    trailers: tuple[tuple[str, str], ...] = ()
 
 
 DAMAGED = Outcome(status=HTTPStatus.INTERNAL_SERVER_ERROR, code="damaged", text="a file of the request is damaged")
@@ -159,6 +162,8 @@ def _take_step(
             return replace(request, state=State.RUNNING, attempts=request.attempts + 1, started_at=now)
         case Step.RETURN, State.RUNNING:
             return replace(request, state=State.WAITING, attempts=request.attempts - 1, started_at=None)
+        case Step.REPEAT, State.RUNNING:
+            return replace(request, attempts=request.attempts + 1)
         case Step.INTERRUPT, State.RUNNING if request.is_safe:
             return replace(request, state=State.WAITING, started_at=None)
         case Step.INTERRUPT, State.RUNNING:

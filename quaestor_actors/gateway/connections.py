@@ -1,9 +1,12 @@
-"""The connections of callers: idle ones make room, a burst of bodies is paced, and any header of a member passes."""
+"""The connections of callers: idle and stalled ones end, a burst of bodies is paced, and any header passes."""
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import resource
+import socket
+import struct
 from collections.abc import Awaitable, Callable
 from typing import Any, cast
 
@@ -11,7 +14,7 @@ from aiohttp import web
 from aiohttp.http import RawRequestMessage, StreamWriter
 from multidict import CIMultiDict
 
-from quaestor_actors.gateway.member_connection import BUFFER_BYTES
+from quaestor_actors.gateway.member_connection import BUFFER_BYTES, encode_lines, reset
 
 IDLE_CONNECTION_S = 150.0
 """Until the head of the next request must be complete. Proxies in front keep their connections for up to 2 minutes."""
@@ -21,6 +24,13 @@ BUSY_SHARE = 0.9
 """Of the rest, for requests. A further caller must still get a connection, to be told so."""
 READ_BYTES, TURN_BYTES, LEAST_READ_BYTES = 256_000, 1_000_000, 2_000
 """Of one read; of all reads in a turn of the event loop; and of each connection after that."""
+READER_PATIENCE_S = 300.0
+"""The longest that a caller may take no byte. One that reads slowly takes none until much of its buffer is empty."""
+
+_TAKEN_BYTES = struct.Struct("=120xQ")
+"""`tcpi_bytes_acked` in Linux's `tcp_info`."""
+
+log = logging.getLogger(__name__)
 
 
 class Connections(web.Server):
@@ -47,6 +57,11 @@ class Connections(web.Server):
 
     def make_protocol(self) -> asyncio.BaseProtocol:
         return _Reader(self(), self._turn)
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether any request has an answer of which the kernel lacks a part."""
+        return bool(self._busy)
 
     def has_room(self, spare: int = 0) -> bool:
         """Return whether the requests may have one more descriptor, and so many are left."""
@@ -104,6 +119,7 @@ class _Reader(asyncio.BufferedProtocol):
 
     def __init__(self, handler: web.RequestHandler, turn: _Turn) -> None:
         self._handler, self._turn = handler, turn
+        self._progress_check: asyncio.TimerHandle | None = None
 
     def get_buffer(self, sizehint: int) -> memoryview:  # noqa: ARG002 - asyncio's name
         return self._turn.buffer if self._turn.read_bytes < TURN_BYTES else self._turn.buffer[:LEAST_READ_BYTES]
@@ -121,16 +137,36 @@ class _Reader(asyncio.BufferedProtocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self._transport = cast("asyncio.Transport", transport)
+        # An answer is then sent only when the kernel has all of it.
+        self._transport.set_write_buffer_limits(0)
         self._handler.connection_made(transport)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        self._stop_checks()
         self._handler.connection_lost(exc)
 
     def pause_writing(self) -> None:
+        self._check_progress(-1)
         self._handler.pause_writing()
 
     def resume_writing(self) -> None:
+        self._stop_checks()
         self._handler.resume_writing()
+
+    def _check_progress(self, taken_before: int) -> None:
+        """The time of a write says little: Linux wakes a writer only when a third of its buffer is free."""
+        own = self._transport.get_extra_info("socket")
+        (taken,) = _TAKEN_BYTES.unpack(own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TAKEN_BYTES.size))
+        if taken > taken_before:
+            self._progress_check = asyncio.get_running_loop().call_later(READER_PATIENCE_S, self._check_progress, taken)
+        else:
+            peer = self._transport.get_extra_info("peername")[0]
+            log.warning("a cut answer for %s: its socket has taken no byte for %g s", peer, READER_PATIENCE_S)
+            reset(self._transport)
+
+    def _stop_checks(self) -> None:
+        if self._progress_check is not None:
+            self._progress_check.cancel()
 
 
 class _Writer(StreamWriter):
@@ -140,5 +176,4 @@ class _Writer(StreamWriter):
             await super().write_headers(status_line, headers)
         else:
             # The parsers have let no line break into them.
-            lines = status_line, *map(": ".join, headers.items()), "\r\n"
-            self.transport.write("\r\n".join(lines).encode(errors="surrogateescape"))
+            self.transport.write(encode_lines(status_line, *map(": ".join, headers.items())))

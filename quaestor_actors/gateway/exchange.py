@@ -9,14 +9,15 @@ from __future__ import annotations
 import asyncio
 import logging
 from abc import ABC, abstractmethod
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import asdict
 from http import HTTPStatus
 from time import monotonic
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, cast
 
 from aiohttp import hdrs, web
+from aiohttp.http import StreamWriter
 from multidict import CIMultiDict, MultiMapping
 
 from quaestor_actors.adapters.connections.tls import load_client_context
@@ -25,18 +26,21 @@ from quaestor_actors.client.service_location import ServiceLocation
 from quaestor_actors.core.gateway import GatewaySpec, Sign
 from quaestor_actors.core.gateway_routes import strip_prefix
 from quaestor_actors.errors import OperationError
-from quaestor_actors.gateway import cors, headers, upload
-from quaestor_actors.gateway.member_connection import BUFFER_BYTES, MemberConnection, reset
+from quaestor_actors.gateway import cors, headers
+from quaestor_actors.gateway.member_connection import MemberConnection, encode_lines, reset, set_resetting
 from quaestor_actors.gateway.refusals import Refusal, refuse_at_stop
 from quaestor_actors.gateway.signs import Signs
 from quaestor_actors.gateway.spool import Room, Spool
 from quaestor_actors.gateway.upload import Upload
+from quaestor_actors.util.idempotency import IDEMPOTENT_HTTP_METHODS
 from quaestor_actors.util.printable import make_printable
 
 LOCATION_PREFIX = "/_quaestor/requests/"
 """That of the locations of stored requests."""
 MAX_ANSWER_FILE_BYTES = 1_000_000_000
 """An endless stream must not take the room of all other requests."""
+MAX_REPEATED_BYTES = 256_000
+"""A larger body is not sent again after a member may have begun it, and neither is one without a length."""
 HAND_OVER_TURNS = 4
 """The turns of the event loop in which the next request goes to a freed member. The answer waits for them, because an
 idle member delays all waiting requests."""
@@ -78,9 +82,11 @@ class BaseExchange(ABC):
 
     def __init__(self, shared: Shared, method: str, fields: MultiMapping[str], target: str, request_id: str) -> None:
         self.shared, self.method, self.headers, self.target, self.id = shared, method, fields, target, request_id
-        self.caller, self.has_caller = "", True
+        self.caller, self.has_caller, self.times_sent = "", True, 0
         self.on_trouble: Callable[[], object] = lambda: None
         """Hears that the caller has left, or that its body will never be complete."""
+        self.on_delivered: Callable[[bool], object] = lambda _: None
+        """Hears whether a caller that `lags` has got all of its answer."""
 
     @property
     def path(self) -> str:
@@ -103,6 +109,11 @@ class BaseExchange(ABC):
     @property
     def is_behind(self) -> bool:
         """Whether the member waits for the caller to read."""
+        return False
+
+    @property
+    def lags(self) -> bool:
+        """Whether a part of the answer waits for the caller to read."""
         return False
 
     @abstractmethod
@@ -131,6 +142,7 @@ class BaseExchange(ABC):
         fields = self.build_fields()
         fields.setdefault(hdrs.HOST, location.address)
         member.send(self.target, fields, self.upload.open(may_repeat=may_repeat))
+        self.times_sent += 1
         return member
 
     def leave(self) -> None:
@@ -172,6 +184,8 @@ class Exchange(BaseExchange):
         """Returns the seconds of the request's wait, and those of its work."""
         self.upload = Upload(request, shared.room, lambda: self.on_trouble())  # noqa: PLW0108 - it changes
         self.response: web.StreamResponse | None = None
+        self.trailers: Sequence[tuple[str, str]] = ()
+        self._is_delivered = False
         self._answer: Spool | None = None
         self._delivery: asyncio.Task[None] | None = None
 
@@ -190,6 +204,17 @@ class Exchange(BaseExchange):
     @property
     def is_behind(self) -> bool:
         return self._answer is not None and self._answer.is_full
+
+    @property
+    def lags(self) -> bool:
+        transport = self.request.transport
+        is_stalled = transport is not None and transport.get_write_buffer_size() > 0
+        return self._answer is not None and (is_stalled or self._answer.file is not None)
+
+    @property
+    def is_safe_to_repeat(self) -> bool:
+        is_small = (size := self.upload.size) is not None and size <= MAX_REPEATED_BYTES
+        return is_small and self.method in IDEMPOTENT_HTTP_METHODS
 
     def assign(self, shared: Shared, caller_key: bytes, *, has_prefix: bool) -> None:
         """Give the request to a service. `has_prefix` tells whether its path has that service's prefix."""
@@ -252,7 +277,7 @@ class Exchange(BaseExchange):
             return
         self.answer(response := web.StreamResponse(status=member.status, reason=member.reason, headers=fields))
         spool = self._answer = Spool(self.shared.room, MAX_ANSWER_FILE_BYTES)
-        spool.keeps = False
+        spool.keeps, self.trailers = False, member.trailers
         self._delivery = asyncio.create_task(self._deliver(response, spool.read))
         while piece := await member.read():
             on_piece()
@@ -303,22 +328,27 @@ class Exchange(BaseExchange):
     def close(self) -> None:
         self.upload.close()
         self._drop_answer()
+        self.on_delivered(self._is_delivered)
 
     async def _deliver(self, response: web.StreamResponse, read: Callable[[], Awaitable[bytes]]) -> None:
+        request, writer = self.request, cast("StreamWriter", self.request.writer)
+        if is_unmarked := not request.version.minor and response.content_length is None:
+            set_resetting(request.transport, resets=True)
         try:
-            await response.prepare(self.request)
+            await response.prepare(request)
             while piece := await read():
-                await self._write(response, piece)
-        except OSError as error:
-            if isinstance(error, TimeoutError):
-                self._log("a cut answer", "the caller reads too slowly")
+                await response.write(piece)
+            if self.trailers and writer.chunked:
+                # aiohttp has no trailers.
+                writer.chunked = False
+                await writer.write(encode_lines("0", *map(": ".join, self.trailers)))
+            await writer.drain()
+        except OSError:
             self._drop_caller()
-
-    async def _write(self, response: web.StreamResponse, piece: bytes) -> None:
-        """A slow caller gets the same time for each part of a long piece."""
-        for start in range(0, len(piece), BUFFER_BYTES):
-            async with asyncio.timeout(upload.CALLER_PATIENCE_S):
-                await response.write(piece[start : start + BUFFER_BYTES])
+        else:
+            self._is_delivered = True
+            if is_unmarked:
+                set_resetting(request.transport, resets=False)
 
     def _drop_caller(self) -> None:
         reset(self.request.transport)

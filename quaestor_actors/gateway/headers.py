@@ -21,7 +21,7 @@ IDEMPOTENCY_KEY = "Idempotency-Key"
 
 _PREFIX = "X-Forwarded-Prefix"
 _OF_ONE_HOP = (
-    *(hdrs.CONNECTION, hdrs.KEEP_ALIVE, hdrs.TE, hdrs.TRAILER, hdrs.TRANSFER_ENCODING, hdrs.UPGRADE),
+    *(hdrs.CONNECTION, hdrs.KEEP_ALIVE, hdrs.TE, hdrs.TRANSFER_ENCODING, hdrs.UPGRADE),
     *(hdrs.PROXY_AUTHENTICATE, hdrs.PROXY_AUTHORIZATION, "Proxy-Connection"),
 )
 _TIMEOUT_UNITS_S = {
@@ -53,6 +53,10 @@ def build_request_headers(request: web.BaseRequest, request_id: str, stripped_pr
     if request.content_length is not None:
         # Also if `Connection` names it: the member would take the body for a further request.
         headers[hdrs.CONTENT_LENGTH] = str(request.content_length)
+    # Only the trailers of a response are forwarded.
+    headers.popall(hdrs.TRAILER, None)
+    if "trailers" in request.headers.get(hdrs.TE, "").lower():
+        headers[hdrs.TE] = "trailers"
     # The gateway answers it.
     headers.popall(hdrs.EXPECT, None)
     if (forwards := count_forwards_left(request)) is not None:

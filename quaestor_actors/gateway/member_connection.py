@@ -10,13 +10,15 @@ from __future__ import annotations
 
 import asyncio
 import errno
+import math
 import re
 import socket
 import ssl
 import struct
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import closing, suppress
 from http import HTTPStatus
+from time import monotonic
 from typing import Self, cast
 
 import httptools
@@ -31,6 +33,8 @@ CONNECT_TIMEOUT_S = 2.0
 MAX_HEAD_BYTES = 100_000
 KEPT_BYTES = 32_000
 PATH_CHECK_S = 2.0
+EXIT_S = 1.0
+"""A process that ends has closed its port within so long after its connections."""
 
 _KEEP_ALIVE_OPTIONS = (socket.TCP_KEEPIDLE, 5), (socket.TCP_KEEPINTVL, 5), (socket.TCP_KEEPCNT, 3)
 """They find a lost host within `LOST_S`, unless something is still to be sent."""
@@ -55,7 +59,14 @@ class MemberConnection(asyncio.Protocol):
 
     def __init__(self, method: str) -> None:
         self.status, self.reason, self.headers = 0, "", CIMultiDict[str]()
-        self.is_complete = False
+        self.trailers: list[tuple[str, str]] = []
+        self.is_complete = self.has_hung_up = False
+        self.is_path_lost = False
+        """The connection has ended without a word of the member, which may therefore still work."""
+        self.sent_at = math.inf
+        """When the last byte of the request was written."""
+        self._may_be_complete = False
+        """The member has closed the connection, and nothing else marks the end of the body."""
         self.beginning = b""
         """The first `KEPT_BYTES` of the body."""
         self._ending = b"\n"
@@ -93,14 +104,16 @@ class MemberConnection(asyncio.Protocol):
         lines = [f"{self._method} {target} HTTP/1.1", *map(": ".join, fields.items()), "Connection: close"]
         if is_chunked:
             lines.append("Transfer-Encoding: chunked")
-        head = "\r\n".join([*lines, "\r\n"]).encode(errors="surrogateescape")
+        head = encode_lines(*lines)
         if self.transport.is_closing():
             return
         is_long = not isinstance(body, bytes) or len(body) > BUFFER_BYTES
         if is_long and self.transport.get_extra_info("ssl_object") is None:
             self._spare = self.transport.get_extra_info("socket").dup()
         self.transport.write(head + body if isinstance(body, bytes) else head)
-        if not isinstance(body, bytes):
+        if isinstance(body, bytes):
+            self.sent_at = monotonic()
+        else:
             self._upload = asyncio.create_task(self._send_stream(body, is_chunked=is_chunked))
         self._path_check = asyncio.get_running_loop().call_later(PATH_CHECK_S, self._watch_path)
 
@@ -111,7 +124,10 @@ class MemberConnection(asyncio.Protocol):
     async def read(self) -> bytes:
         """Return what has come of the body. It is empty only at the end."""
         while not self._unread and not self.is_complete:
-            await self._await_news()
+            if self._may_be_complete and await _listens(*self._peer[:2]):
+                self.is_complete = True
+            else:
+                await self._await_news()
         piece, self._unread = bytes(self._unread), bytearray()
         if len(piece) > BUFFER_BYTES and not self.transport.is_closing():
             self.transport.resume_reading()
@@ -119,6 +135,7 @@ class MemberConnection(asyncio.Protocol):
 
     def hang_up(self) -> None:
         """Close only the sending side. The member's own end of the connection then shows that it has stopped."""
+        self.has_hung_up = True
         if self._upload is not None:
             self._upload.cancel()
         if self.transport.is_closing():
@@ -167,6 +184,7 @@ class MemberConnection(asyncio.Protocol):
         except OSError:
             self._fail("the request is incomplete")
         else:
+            self.sent_at = monotonic()
             if is_chunked and not self.transport.is_closing():
                 self.transport.write(b"0\r\n\r\n")
 
@@ -186,6 +204,7 @@ class MemberConnection(asyncio.Protocol):
             info = own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
             retransmits, probes, silence_ms = _TCP_INFO.unpack(info)
             if max(retransmits, probes) > 1 and silence_ms >= 1000 * LOST_S:
+                self.is_path_lost = True
                 self._fail(f"its host has not answered for {LOST_S} s")
             self._path_check = asyncio.get_running_loop().call_later(PATH_CHECK_S, self._check_path)
 
@@ -209,6 +228,7 @@ class MemberConnection(asyncio.Protocol):
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = cast("asyncio.Transport", transport)
+        self._peer = transport.get_extra_info("peername")
 
     def data_received(self, data: bytes) -> None:
         try:
@@ -233,7 +253,8 @@ class MemberConnection(asyncio.Protocol):
             with self._spare, suppress(OSError):
                 while exc is not None and not self.is_complete and (data := self._spare.recv(BUFFER_BYTES)):
                     self.data_received(data)
-        self.is_complete |= exc is None and not self._failure and bool(self.status) and self.ends_with_connection
+        self._may_be_complete = exc is None and not self._failure and bool(self.status) and self.ends_with_connection
+        self.is_path_lost |= isinstance(exc, OSError) and exc.errno in {errno.ETIMEDOUT, errno.EHOSTUNREACH}
         self._failure = self._failure or _CUT_OFF
         self._has_news.set()
 
@@ -250,8 +271,11 @@ class MemberConnection(asyncio.Protocol):
             self.reason += text.decode(errors="replace")
 
     def on_header(self, name: bytes, value: bytes) -> None:
+        field = name.decode(), value.decode(errors="surrogateescape").rstrip(" \t")
         if not self.status:
-            self.headers.add(name.decode(), value.decode(errors="surrogateescape").rstrip(" \t"))
+            self.headers.add(*field)
+        elif not self.is_complete:
+            self.trailers.append(field)
 
     def on_headers_complete(self) -> None:
         if self.status:
@@ -271,8 +295,39 @@ class MemberConnection(asyncio.Protocol):
         self.is_complete = bool(self.status)
 
 
+async def _listens(host: str, port: int) -> bool:
+    """Return whether a member has outlived a connection. A dying one may still take the next, and then resets it."""
+    for _ in range(2):
+        try:
+            async with asyncio.timeout(EXIT_S):
+                reader, writer = await asyncio.open_connection(host, port)
+                with closing(writer):
+                    writer.write_eof()
+                    await reader.read(1)
+        except TimeoutError:
+            pass
+        except ConnectionResetError, BrokenPipeError:
+            continue
+        except OSError:
+            return False
+        break
+    return True
+
+
+def encode_lines(*lines: str) -> bytes:
+    """Keep the bytes that are not UTF-8, and end with an empty line."""
+    return "\r\n".join([*lines, "\r\n"]).encode(errors="surrogateescape")
+
+
+def set_resetting(transport: asyncio.Transport | None, *, resets: bool) -> None:
+    """Say whether the end of a connection gives the other side an error, also if this process is killed."""
+    if transport is not None and not transport.is_closing():
+        linger = struct.pack("ii", resets, 0)
+        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, linger)
+
+
 def reset(transport: asyncio.Transport | None) -> None:
     """End a connection so that the other side gets an error, and not what looks like the end of a body."""
-    if transport is not None and not transport.is_closing():
-        transport.get_extra_info("socket").setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+    if transport is not None:
+        set_resetting(transport, resets=True)
         transport.abort()

@@ -23,15 +23,6 @@ from quaestor_actors.gateway.refusals import Refusal, refuse_at_stop, refuse_bro
 
 LEAVING_S = 1.0
 """After the timeout that it has stated, a caller has so long to leave by itself. A proxy in front may hide that."""
-MAX_REPEATED_BYTES = 256_000
-"""A larger body is not sent again after a broken answer, and neither is one without a length."""
-
-_IDEMPOTENT_METHODS = frozenset({"GET", "HEAD", "PUT", "DELETE", "OPTIONS", "TRACE"})
-
-
-def is_safe_to_repeat(exchange: Exchange) -> bool:
-    is_small = (size := exchange.upload.size) is not None and size <= MAX_REPEATED_BYTES
-    return is_small and exchange.method in _IDEMPOTENT_METHODS
 
 
 def refuse_bad_input(error: ClientError) -> Refusal | None:
@@ -57,8 +48,8 @@ class Call[E: BaseExchange]:
         self._try = one = MemberTry(exchange, loan, self._lender)
         try:
             end = await one.run(may_repeat=self._may_repeat)
-            if is_repeated := end is End.REFUSED:
-                tries.wait_reason = f"{loan.member.location.address} still answers with 503"
+            if is_repeated := one.is_turned_away:
+                tries.wait_reason = f"{loan.member.location.address} answers with 503"
         except UnreachedError as error:
             end, tries.wait_reason = End.UNREACHED if exchange.has_caller else End.WITHDRAWN, str(error)
             is_repeated = exchange.has_caller
@@ -69,11 +60,12 @@ class Call[E: BaseExchange]:
             is_repeated = is_unanswered and self._may_repeat and exchange.upload.can_repeat
             if not is_repeated:
                 raise refuse_broken_answer(tries.wait_reason) from error
-            # The request itself may end each member that gets it.
-            self._may_repeat, tries.deadline = False, monotonic() + self._spec.max_wait_s
         finally:
             self._try = None
             one.give_back(end, is_repeated=is_repeated)
+        if is_repeated and end is End.FAILED:
+            # The request itself may be the cause, at each member that gets it.
+            self._may_repeat, tries.deadline = False, monotonic() + self._spec.max_wait_s
         if is_repeated:
             tries.failed[loan.member.location] = None
             if exchange.upload.fault is not None:
@@ -93,7 +85,7 @@ class QueuedCall(Call[Exchange]):
     """A call whose caller waits for the answer."""
 
     def __init__(self, exchange: Exchange, lender: Lender) -> None:
-        super().__init__(exchange, lender, may_repeat=is_safe_to_repeat(exchange))
+        super().__init__(exchange, lender, may_repeat=exchange.is_safe_to_repeat)
         self._task, exchange.measure = asyncio.current_task(), self._measure_wait_and_work
 
     async def run(self, *, has_room: bool) -> None:

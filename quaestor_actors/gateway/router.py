@@ -63,12 +63,21 @@ class Router:
             self.searching.remove(exchange)
         if not model:
             return self._take_rest(HTTPStatus.BAD_REQUEST, "missing_model", "the body has no field `model`")
-        return self._routes.models.get(model) or self._take_rest(*_explain_unknown(model))
+        if model not in self._routes.models:
+            raise self._refuse_model(model)
+        return self._routes.models[model]
 
     def _take_rest(self, status: HTTPStatus, code: str, text: str) -> GatewaySpec:
         if self._routes.rest is None:
-            raise Refusal(status, code, f"{text}; {self._routes.describe()}", text)
+            raise self._refuse(status, code, text)
         return self._routes.rest
+
+    def _refuse_model(self, model: str) -> Refusal:
+        """The service that takes the rest would answer with its own model, whatever the name."""
+        return self._refuse(HTTPStatus.NOT_FOUND, "model_not_found", f"there is no model `{make_printable(model)}`")
+
+    def _refuse(self, status: HTTPStatus, code: str, text: str) -> Refusal:
+        return Refusal(status, code, f"{text}; {self._routes.describe()}", text)
 
     def _answer_listing(self, exchange: Exchange) -> bool:
         """Answer as OpenAI does, with all models or with one. Return False for any other request."""
@@ -77,9 +86,9 @@ class Router:
             return False
         name = unquote(exchange.path.removeprefix(MODELS_PATH)[1:])
         if name and name not in models:
-            if request.method != hdrs.METH_GET or self._routes.rest or self._routes.find_by_path(exchange.path):
+            if request.method != hdrs.METH_GET or self._routes.find_by_path(exchange.path):
                 return False
-            self._take_rest(*_explain_unknown(name))
+            raise self._refuse_model(name)
         if cors.is_preflight(request):
             self._promise(exchange)
         elif request.method in {hdrs.METH_GET, hdrs.METH_HEAD}:
@@ -93,7 +102,3 @@ class Router:
         if (response := exchange.shared.promises.make(exchange.request)) is None:
             raise Refusal(HTTPStatus.SERVICE_UNAVAILABLE, "no_room", "the gateway has allowed too many preflights")
         exchange.answer(response)
-
-
-def _explain_unknown(model: str) -> tuple[HTTPStatus, str, str]:
-    return HTTPStatus.NOT_FOUND, "model_not_found", f"there is no model `{make_printable(model)}`"

@@ -57,6 +57,8 @@ HAND_OVER_S = 0.2
 LAST_REQUESTS_S = 2.0
 """At the end, open connections may bring one more request for so long. Its answer tells their callers to reconnect."""
 RECHECK_S = 0.05
+EXTENSION_S = 30.0
+"""A replaced gateway keeps asking for so much more time, while callers wait for it."""
 
 log = logging.getLogger(__name__)
 
@@ -82,7 +84,7 @@ class Gateway:
         self._unrouted = self._share(widen_limits(specs), "")
         self._parts = [self._unrouted, *(each.shared for each in self._services.values())]
         self._running: dict[asyncio.Task[web.StreamResponse], Exchange] = {}
-        self._kept_at = 0.0
+        self._notifier, self._kept_at = SystemdNotifier(os.environ), 0.0
         """When an answer has last left its connection open."""
 
     def _share(self, spec: GatewaySpec, title: str) -> Shared:
@@ -132,7 +134,7 @@ class Gateway:
 
     async def report(self) -> None:
         """Keep the lists of members current, for a time without balancers, and tell the supervisor how things stand."""
-        notifier, watches = SystemdNotifier(os.environ), [each.watch for each in self._services.values()]
+        notifier, watches = self._notifier, [each.watch for each in self._services.values()]
         told = logged = usual = describe_gateway(self._specs)
         notifier.notify_ready(told)
         while not self.is_ending.is_set():
@@ -164,20 +166,24 @@ class Gateway:
             # A stream that has begun earlier could not tell its caller to reconnect.
             while self.connections.connections and time.monotonic() < self._kept_at + LAST_REQUESTS_S:  # noqa: ASYNC110 - two conditions
                 await asyncio.sleep(RECHECK_S)
-            if not self._running and not any(each.calls.running for each in self.stored.values()):
+            has_callers = self.connections.is_busy or any(each.calls.running for each in self.stored.values())
+            if not self._running and not has_callers:
                 return
-            await self._refuse_hopeless()
+            own = self._specs[0]
+            successor = await check_tcp_connect(own.host, own.port, timeout_s=BALANCER_TIMEOUT_S)
+            if not (is_last := successor.health is Health.UNREACHABLE) and has_callers:
+                self._notifier.extend_stop(EXTENSION_S, "waits until its callers have their answers")
+            self._refuse_hopeless(is_last=is_last)
             await (
-                asyncio.wait(self._running, timeout=STATUS_INTERVAL_S) if self._running else asyncio.sleep(RECHECK_S)
+                asyncio.wait(self._running, timeout=STATUS_INTERVAL_S) if self._running else asyncio.sleep(HAND_OVER_S)
             )
 
-    async def _refuse_hopeless(self) -> None:
+    def _refuse_hopeless(self, *, is_last: bool) -> None:
         """Requests wait in vain if their service has been removed. Without a successor, the cluster may be stopping.
 
         A drained host has left the members to the others, so its requests wait for as long as they have a queue.
         """
-        successor = await check_tcp_connect(self._specs[0].host, self._specs[0].port, timeout_s=BALANCER_TIMEOUT_S)
-        is_last, is_drained = successor.health is Health.UNREACHABLE, self._door.is_drained
+        is_drained = self._door.is_drained
         for service in self._services.values():
             watch = service.watch
             watch.keep_active(now := time.monotonic())

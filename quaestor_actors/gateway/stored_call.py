@@ -10,6 +10,7 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import ExitStack, closing, suppress
+from dataclasses import replace
 from functools import partial
 from http import HTTPStatus
 from operator import attrgetter
@@ -187,6 +188,8 @@ class StoredCalls:
                 step, outcome = Step.END, await exchange.store_answer()
             else:
                 step, outcome = Step.INTERRUPT if loan.ticket.is_cut else Step.RETURN, None
+            for _ in range(exchange.times_sent - (step is not Step.RETURN)):
+                await self._advance(name, Step.REPEAT, None)
             after = (await self._advance(name, step, outcome)).request
             if after is None or after.state is not State.DONE:
                 await on_disk(self._store.files.erase, Erase(name, Part.ANSWER))
@@ -235,7 +238,7 @@ class _StoredBody:
 
 
 class StoredExchange(BaseExchange):
-    """One try of a stored request. The store takes the place of its caller, and leaves when the request is deleted."""
+    """One try of a stored request. The store takes the place of its caller, which leaves when it wants no answer."""
 
     def __init__(self, shared: Shared, store: Store, request: StoredRequest, file: BinaryIO, head: RequestHead) -> None:
         fields = CIMultiDict(head.fields)
@@ -260,11 +263,20 @@ class StoredExchange(BaseExchange):
         self._append(encode_head(AnswerHead(reason=member.reason, fields=fields)))
         while piece := await member.read():
             on_piece()
-            self._append(piece)
-            if self._size - self._written > SMALL_BYTES:
-                error = await on_disk(self._write)
-                if error is not None and self._size - self._written > MAX_UNWRITTEN_BYTES:
-                    raise _refuse_answer(self._store.explain_lack(error).text)
+            if self.has_caller and (lack := await self._take(piece)):
+                self.refuse(_refuse_answer(lack))
+                self.leave()
+        self._outcome = replace(self._outcome, trailers=tuple(member.trailers))
+
+    async def _take(self, piece: bytes) -> str:
+        """Return why the answer cannot be stored, or ""."""
+        self._append(piece)
+        if self._size > self.shared.spec.max_stored_bytes:
+            return "the response is larger than maxStoredMegabytes"
+        error = await on_disk(self._write) if self._size - self._written > SMALL_BYTES else None
+        if error is not None and self._size - self._written > MAX_UNWRITTEN_BYTES:
+            return self._store.explain_lack(error).text
+        return ""
 
     def refuse(self, refusal: Refusal) -> None:
         if refusal.detail:
@@ -284,7 +296,7 @@ class StoredExchange(BaseExchange):
         except OSError as error:
             # The kernel has dropped what it could not write.
             return _refuse_answer(self._store.explain_lack(error).text).outcome
-        return Outcome(status=self._outcome.status, file_bytes=self._written)
+        return replace(self._outcome, file_bytes=self._written)
 
     def close(self) -> None:
         for each in filter(None, (self._file, self._request_file)):
@@ -299,8 +311,6 @@ class StoredExchange(BaseExchange):
     def _append(self, piece: bytes) -> None:
         self._unwritten.append(piece)
         self._size += len(piece)
-        if self._size > self.shared.spec.max_stored_bytes:
-            raise _refuse_answer("the response is larger than maxStoredMegabytes")
 
     def _write(self) -> OSError | None:
         try:

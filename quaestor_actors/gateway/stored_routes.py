@@ -30,7 +30,6 @@ from quaestor_actors.gateway import cors, headers
 from quaestor_actors.gateway.disk import finish, on_disk
 from quaestor_actors.gateway.exchange import LOCATION_PREFIX, Exchange, Shared
 from quaestor_actors.gateway.other_stores import OtherStores
-from quaestor_actors.gateway.queued_call import is_safe_to_repeat
 from quaestor_actors.gateway.refusals import Refusal, make_json, refuse_without_descriptor, refuse_without_store
 from quaestor_actors.gateway.spool import check_disk
 from quaestor_actors.gateway.store import KEY_IN_USE, Store, name_files
@@ -207,7 +206,7 @@ class StoredRequests:
                 await on_disk(files.sync, file)
         except OSError as error:
             raise upload.fault or Refusal.of(self.store.explain_lack(error)) from error
-        request = replace(request, size=size, file_bytes=len(head) + size, is_safe=is_safe_to_repeat(exchange))
+        request = replace(request, size=size, file_bytes=len(head) + size, is_safe=exchange.is_safe_to_repeat)
         return replace(request, input=upload.input.hex(), proof=request.key and _build_proof(exchange))
 
     async def _accept(self, request: StoredRequest, claim: str, written: AsyncExitStack) -> Reply:
@@ -284,7 +283,9 @@ class StoredRequests:
             raise Refusal.of(DAMAGED) from error
         response = web.StreamResponse(status=outcome.status, reason=head.reason, headers=CIMultiDict(head.fields))
         response.headers.update(added)
-        response.content_length = outcome.file_bytes - len(line) - 1
+        # Trailers need chunks.
+        response.content_length = None if outcome.trailers else outcome.file_bytes - len(line) - 1
+        exchange.trailers = outcome.trailers
         unsent = [rest] if rest else []
 
         async def read() -> bytes:

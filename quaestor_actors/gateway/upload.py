@@ -16,7 +16,7 @@ from quaestor_actors.gateway.refusals import Refusal, refuse_without_room
 from quaestor_actors.gateway.spool import Room, Spool
 
 CALLER_PATIENCE_S = 30.0
-"""The longest pause of a caller, while it sends a body or reads an answer."""
+"""The longest pause of a caller, while it sends a body."""
 MIN_BYTES_PER_S = 1_000
 """Slower uploads use up that patience."""
 CHUNKED_WAIT_S = 0.05

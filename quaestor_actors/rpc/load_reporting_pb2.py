@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(quaestor_actors/rpc/load_reporting.proto\x12\x16Quaestor.LoadReporting\"w\n\x11LoadReportRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x17\n\x0fmin_interval_ms\x18\x03 \x01(\r\x12\x16\n\thas_queue\x18\x04 \x01(\x08H\x00\x88\x01\x01\x42\x0c\n\n_has_queue\"\xb2\x03\n\x12LoadReportResponse\x12\x17\n\x0ftimestamp_ticks\x18\x01 \x01(\x03\x12\x17\n\x0fknown_load_rate\x18\x02 \x01(\x01\x12\x39\n\x0cserver_stats\x18\x03 \x01(\x0b\x32#.Quaestor.LoadReporting.ServerStats\x12\x1d\n\x10started_requests\x18\x04 \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x0creports_orca\x18\x05 \x01(\x08H\x01\x88\x01\x01\x12\x1c\n\x0f\x66\x61iled_requests\x18\x06 \x01(\x03H\x02\x88\x01\x01\x12\x19\n\x11\x61nswered_requests\x18\x07 \x01(\x03\x12\x19\n\x0c\x62usy_seconds\x18\x08 \x01(\x01H\x03\x88\x01\x01\x12\x0f\n\x07load_id\x18\t \x01(\x04\x12\x1b\n\x0eoldest_seconds\x18\n \x01(\x01H\x04\x88\x01\x01\x12\x15\n\roldest_method\x18\x0b \x01(\tB\x13\n\x11_started_requestsB\x0f\n\r_reports_orcaB\x12\n\x10_failed_requestsB\x0f\n\r_busy_secondsB\x11\n\x0f_oldest_seconds\"\x82\x01\n\x0bServerStats\x12\x18\n\x10request_capacity\x18\x01 \x01(\x05\x12\x18\n\x10\x63urrent_requests\x18\x02 \x01(\x05\x12\x1a\n\x12server_utilization\x18\x03 \x01(\x01\x12#\n\x1bserver_memory_usage_percent\x18\x04 \x01(\x01\x32\xde\x01\n\x11LoadReportingGrpc\x12\x63\n\nReportLoad\x12).Quaestor.LoadReporting.LoadReportRequest\x1a*.Quaestor.LoadReporting.LoadReportResponse\x12\x64\n\tWatchLoad\x12).Quaestor.LoadReporting.LoadReportRequest\x1a*.Quaestor.LoadReporting.LoadReportResponse0\x01\x42\x18Z\x16quaestor/loadreportingb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n(quaestor_actors/rpc/load_reporting.proto\x12\x16Quaestor.LoadReporting\"\x96\x01\n\x11LoadReportRequest\x12\r\n\x05scope\x18\x01 \x01(\t\x12\x14\n\x0cservice_name\x18\x02 \x01(\t\x12\x17\n\x0fmin_interval_ms\x18\x03 \x01(\r\x12\x16\n\thas_queue\x18\x04 \x01(\x08H\x00\x88\x01\x01\x12\x1d\n\x15\x63\x61ncels_on_disconnect\x18\x05 \x01(\x08\x42\x0c\n\n_has_queue\"\xc8\x03\n\x12LoadReportResponse\x12\x17\n\x0ftimestamp_ticks\x18\x01 \x01(\x03\x12\x17\n\x0fknown_load_rate\x18\x02 \x01(\x01\x12\x39\n\x0cserver_stats\x18\x03 \x01(\x0b\x32#.Quaestor.LoadReporting.ServerStats\x12\x1d\n\x10started_requests\x18\x04 \x01(\x03H\x00\x88\x01\x01\x12\x19\n\x0creports_orca\x18\x05 \x01(\x08H\x01\x88\x01\x01\x12\x1c\n\x0f\x66\x61iled_requests\x18\x06 \x01(\x03H\x02\x88\x01\x01\x12\x19\n\x11\x61nswered_requests\x18\x07 \x01(\x03\x12\x19\n\x0c\x62usy_seconds\x18\x08 \x01(\x01H\x03\x88\x01\x01\x12\x0f\n\x07load_id\x18\t \x01(\x04\x12\x1b\n\x0eoldest_seconds\x18\n \x01(\x01H\x04\x88\x01\x01\x12\x15\n\roldest_method\x18\x0b \x01(\t\x12\x14\n\x0cmisses_calls\x18\x0c \x01(\x08\x42\x13\n\x11_started_requestsB\x0f\n\r_reports_orcaB\x12\n\x10_failed_requestsB\x0f\n\r_busy_secondsB\x11\n\x0f_oldest_seconds\"\x82\x01\n\x0bServerStats\x12\x18\n\x10request_capacity\x18\x01 \x01(\x05\x12\x18\n\x10\x63urrent_requests\x18\x02 \x01(\x05\x12\x1a\n\x12server_utilization\x18\x03 \x01(\x01\x12#\n\x1bserver_memory_usage_percent\x18\x04 \x01(\x01\x32\xde\x01\n\x11LoadReportingGrpc\x12\x63\n\nReportLoad\x12).Quaestor.LoadReporting.LoadReportRequest\x1a*.Quaestor.LoadReporting.LoadReportResponse\x12\x64\n\tWatchLoad\x12).Quaestor.LoadReporting.LoadReportRequest\x1a*.Quaestor.LoadReporting.LoadReportResponse0\x01\x42\x18Z\x16quaestor/loadreportingb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -32,12 +32,12 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'quaestor_actors.rpc.load_re
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'Z\026quaestor/loadreporting'
-  _globals['_LOADREPORTREQUEST']._serialized_start=68
-  _globals['_LOADREPORTREQUEST']._serialized_end=187
-  _globals['_LOADREPORTRESPONSE']._serialized_start=190
-  _globals['_LOADREPORTRESPONSE']._serialized_end=624
-  _globals['_SERVERSTATS']._serialized_start=627
-  _globals['_SERVERSTATS']._serialized_end=757
-  _globals['_LOADREPORTINGGRPC']._serialized_start=760
-  _globals['_LOADREPORTINGGRPC']._serialized_end=982
+  _globals['_LOADREPORTREQUEST']._serialized_start=69
+  _globals['_LOADREPORTREQUEST']._serialized_end=219
+  _globals['_LOADREPORTRESPONSE']._serialized_start=222
+  _globals['_LOADREPORTRESPONSE']._serialized_end=678
+  _globals['_SERVERSTATS']._serialized_start=681
+  _globals['_SERVERSTATS']._serialized_end=811
+  _globals['_LOADREPORTINGGRPC']._serialized_start=814
+  _globals['_LOADREPORTINGGRPC']._serialized_end=1036
 # @@protoc_insertion_point(module_scope)

@@ -24,6 +24,7 @@ class LoadReportRequest(_message.Message):
     SERVICE_NAME_FIELD_NUMBER: _builtins.int
     MIN_INTERVAL_MS_FIELD_NUMBER: _builtins.int
     HAS_QUEUE_FIELD_NUMBER: _builtins.int
+    CANCELS_ON_DISCONNECT_FIELD_NUMBER: _builtins.int
     scope: _builtins.str
     service_name: _builtins.str
     min_interval_ms: _builtins.int
@@ -32,6 +33,8 @@ class LoadReportRequest(_message.Message):
     """
     has_queue: _builtins.bool
     """Whether the service has a queue. The server should then let calls above its capacity wait. Unset: not known."""
+    cancels_on_disconnect: _builtins.bool
+    """The service has `cancelOnDisconnect`: the work on a call ends with its cancellation."""
     def __init__(
         self,
         *,
@@ -39,10 +42,11 @@ class LoadReportRequest(_message.Message):
         service_name: _builtins.str = ...,
         min_interval_ms: _builtins.int = ...,
         has_queue: _builtins.bool | None = ...,
+        cancels_on_disconnect: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue", "has_queue", b"has_queue", "min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue", "cancels_on_disconnect", b"cancels_on_disconnect", "has_queue", b"has_queue", "min_interval_ms", b"min_interval_ms", "scope", b"scope", "service_name", b"service_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__has_queue: _TypeAlias = _typing.Literal["has_queue"]  # noqa: Y015
     _WhichOneofArgType__has_queue: _TypeAlias = _typing.Literal["_has_queue", b"_has_queue"]  # noqa: Y015
@@ -65,6 +69,7 @@ class LoadReportResponse(_message.Message):
     LOAD_ID_FIELD_NUMBER: _builtins.int
     OLDEST_SECONDS_FIELD_NUMBER: _builtins.int
     OLDEST_METHOD_FIELD_NUMBER: _builtins.int
+    MISSES_CALLS_FIELD_NUMBER: _builtins.int
     timestamp_ticks: _builtins.int
     """When the content last changed, in ticks of 100 ns since 0001-01-01 UTC; 0 means never."""
     known_load_rate: _builtins.float
@@ -92,6 +97,8 @@ class LoadReportResponse(_message.Message):
     With it, `maxCallSeconds` also finds calls that no queue knows. Unset: not measured.
     """
     oldest_method: _builtins.str
+    misses_calls: _builtins.bool
+    """The server may work on requests that it does not count. A queue then takes no report for the end of a call."""
     @_builtins.property
     def server_stats(self) -> Global___ServerStats: ...
     def __init__(
@@ -108,10 +115,11 @@ class LoadReportResponse(_message.Message):
         load_id: _builtins.int = ...,
         oldest_seconds: _builtins.float | None = ...,
         oldest_method: _builtins.str = ...,
+        misses_calls: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "oldest_method", b"oldest_method", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds", "_failed_requests", b"_failed_requests", "_oldest_seconds", b"_oldest_seconds", "_reports_orca", b"_reports_orca", "_started_requests", b"_started_requests", "answered_requests", b"answered_requests", "busy_seconds", b"busy_seconds", "failed_requests", b"failed_requests", "known_load_rate", b"known_load_rate", "load_id", b"load_id", "misses_calls", b"misses_calls", "oldest_method", b"oldest_method", "oldest_seconds", b"oldest_seconds", "reports_orca", b"reports_orca", "server_stats", b"server_stats", "started_requests", b"started_requests", "timestamp_ticks", b"timestamp_ticks"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__busy_seconds: _TypeAlias = _typing.Literal["busy_seconds"]  # noqa: Y015
     _WhichOneofArgType__busy_seconds: _TypeAlias = _typing.Literal["_busy_seconds", b"_busy_seconds"]  # noqa: Y015

@@ -230,6 +230,7 @@ class PollServiceResponse(_message.Message):
     QUEUE_BALANCERS_FIELD_NUMBER: _builtins.int
     IS_CUT_OFF_FIELD_NUMBER: _builtins.int
     IS_RESTING_FIELD_NUMBER: _builtins.int
+    HAS_ONLY_GATEWAY_FIELD_NUMBER: _builtins.int
     version: _builtins.str
     """Changes with the locations, their shares and capacities, and the settings, but not with the loads."""
     affinity_key: _builtins.str
@@ -246,6 +247,8 @@ class PollServiceResponse(_message.Message):
     """
     is_resting: _builtins.bool
     """The service has no location, and one starts when a call waits."""
+    has_only_gateway: _builtins.bool
+    """Only this host's gateway has used the queue. So it knows all calls, and can do without a balancer for a while."""
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberMsg]: ...
     @_builtins.property
@@ -266,10 +269,11 @@ class PollServiceResponse(_message.Message):
         queue_balancers: _abc.Iterable[_builtins.str] | None = ...,
         is_cut_off: _builtins.bool = ...,
         is_resting: _builtins.bool = ...,
+        has_only_gateway: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["affinity_key", b"affinity_key", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "is_resting", b"is_resting", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["affinity_key", b"affinity_key", "has_only_gateway", b"has_only_gateway", "has_own_ranking", b"has_own_ranking", "has_queue", b"has_queue", "is_cut_off", b"is_cut_off", "is_resting", b"is_resting", "members", b"members", "queue_balancers", b"queue_balancers", "same_host_first", b"same_host_first", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -287,6 +291,7 @@ class MemberMsg(_message.Message):
     LOAD_RATE_FIELD_NUMBER: _builtins.int
     RUNNING_FIELD_NUMBER: _builtins.int
     STARTED_FIELD_NUMBER: _builtins.int
+    HAS_GATE_FIELD_NUMBER: _builtins.int
     host_name: _builtins.str
     port: _builtins.int
     share: _builtins.float
@@ -301,6 +306,8 @@ class MemberMsg(_message.Message):
     """The requests of all clients that it works on now."""
     started: _builtins.int
     """The requests that it has begun since its start."""
+    has_gate: _builtins.bool
+    """In a service with a queue: the member itself lets the calls above its capacity wait."""
     def __init__(
         self,
         *,
@@ -312,10 +319,11 @@ class MemberMsg(_message.Message):
         load_rate: _builtins.float | None = ...,
         running: _builtins.int = ...,
         started: _builtins.int | None = ...,
+        has_gate: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "load_rate", b"load_rate", "share", b"share", "started", b"started"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "capacity", b"capacity", "host_name", b"host_name", "load_rate", b"load_rate", "port", b"port", "reports_load", b"reports_load", "running", b"running", "share", b"share", "started", b"started"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate", "_share", b"_share", "_started", b"_started", "capacity", b"capacity", "has_gate", b"has_gate", "host_name", b"host_name", "load_rate", b"load_rate", "port", b"port", "reports_load", b"reports_load", "running", b"running", "share", b"share", "started", b"started"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__load_rate: _TypeAlias = _typing.Literal["load_rate"]  # noqa: Y015
     _WhichOneofArgType__load_rate: _TypeAlias = _typing.Literal["_load_rate", b"_load_rate"]  # noqa: Y015
@@ -359,7 +367,8 @@ class SlotRequest(_message.Message):
         """The call was not sent: it no longer waits, cannot be encoded, or has no connection to the member."""
         REFUSED: SlotRequest._End.ValueType  # 5
         """The member has not begun the call, because it is full or ending. Only the trailer `quaestor-refused` of SDK
-        servers shows that. The text of a status may come from a call of the member's own.
+        servers shows that, and only if it repeats the client's `user-agent`. Put the member's address into that header,
+        because a status and its trailers may come from a call of the member's own.
         """
 
     class End(_End, metaclass=_EndEnumTypeWrapper): ...
@@ -380,7 +389,8 @@ class SlotRequest(_message.Message):
     """The call was not sent: it no longer waits, cannot be encoded, or has no connection to the member."""
     REFUSED: SlotRequest.End.ValueType  # 5
     """The member has not begun the call, because it is full or ending. Only the trailer `quaestor-refused` of SDK
-    servers shows that. The text of a status may come from a call of the member's own.
+    servers shows that, and only if it repeats the client's `user-agent`. Put the member's address into that header,
+    because a status and its trailers may come from a call of the member's own.
     """
 
     SCOPE_FIELD_NUMBER: _builtins.int
@@ -399,6 +409,8 @@ class SlotRequest(_message.Message):
     CALLER_FIELD_NUMBER: _builtins.int
     PATIENCE_MS_FIELD_NUMBER: _builtins.int
     LEFT_MS_FIELD_NUMBER: _builtins.int
+    IS_LEFT_FIELD_NUMBER: _builtins.int
+    IS_UNAVAILABLE_FIELD_NUMBER: _builtins.int
     INPUT_FIELD_NUMBER: _builtins.int
     IS_CUT_FIELD_NUMBER: _builtins.int
     IS_RELAYED_FIELD_NUMBER: _builtins.int
@@ -422,7 +434,7 @@ class SlotRequest(_message.Message):
     """The client's number for a call, from 1. 0, also in a first request: a ping, which is answered at once."""
     end: Global___SlotRequest.End.ValueType
     timeout_ms: _builtins.int
-    """The call's whole timeout, after which it loses its place or its slot; 0: none."""
+    """The call's whole timeout, after which it loses its place, or a slot with `may_cancel`; 0: none."""
     waited_ms: _builtins.int
     """How much of that has passed. By this a call keeps its place at another balancer, or after a failed try."""
     runs_at: _builtins.str
@@ -455,8 +467,12 @@ class SlotRequest(_message.Message):
     """
     left_ms: _builtins.int
     """With `end`: the caller has left at this age of the call, before any answer. The queue learns their patience so.
-    With `runs_at`: it has left just now, and the member still works on the call.
+    With `runs_at`: the same, and the member still works on the call.
     """
+    is_left: _builtins.bool
+    """With `runs_at`: nobody waits for the call any more. It keeps its slot, but a deploy waits for it only for a while."""
+    is_unavailable: _builtins.bool
+    """With `end`: the member has answered with status 503, so its health check should run now."""
     input: _builtins.bytes
     """A digest of the method and the whole request, of up to 32 bytes, the same in all clients of the service. By this
     the queue knows the repeats of a request that hangs or crashes its member. Leave it empty for a stream.
@@ -486,7 +502,7 @@ class SlotRequest(_message.Message):
     size: _builtins.int
     """The bytes of its request, if they are known."""
     tries: _builtins.int
-    """How often it has been sent to a member before this try."""
+    """How often it has been sent to a member before this try. Also with `end`, if the try has sent it twice."""
     running_ms: _builtins.int
     """With `runs_at`: for how long it has been running there."""
     worked_ms: _builtins.int
@@ -494,7 +510,8 @@ class SlotRequest(_message.Message):
     result: _builtins.str
     """With `end`: `repeated` if another try follows, so that the call counts once. Otherwise its result: `answered`,
     `failed`, `expired_waiting`, `expired_running`, `refused` or `cancelled`. Without it, `end` and the timeout decide,
-    and a lost connection counts as cancelled.
+    and a lost connection counts as cancelled. ANSWERED goes with `cancelled` or `expired_running` if the member has
+    finished a call whose caller had left.
     With `call` 0 and the two times: a call has ended between two tries, or while no balancer answered. The fields that
     describe the call may come with it, and `runs_at` is then the member of its last try.
     """
@@ -529,6 +546,8 @@ class SlotRequest(_message.Message):
         caller: _builtins.str = ...,
         patience_ms: _builtins.int = ...,
         left_ms: _builtins.int = ...,
+        is_left: _builtins.bool = ...,
+        is_unavailable: _builtins.bool = ...,
         input: _builtins.bytes = ...,
         is_cut: _builtins.bool = ...,
         is_relayed: _builtins.bool = ...,
@@ -548,7 +567,7 @@ class SlotRequest(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "place", b"place", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_relayed", b"is_relayed", "is_resumed", b"is_resumed", "is_stored", b"is_stored", "left_ms", b"left_ms", "max_wait_ms", b"max_wait_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "place_of", b"place_of", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_place", b"_place", "_size", b"_size", "avoid", b"avoid", "call", b"call", "caller", b"caller", "client_name", b"client_name", "end", b"end", "input", b"input", "is_background", b"is_background", "is_cut", b"is_cut", "is_left", b"is_left", "is_moving", b"is_moving", "is_rejected", b"is_rejected", "is_relayed", b"is_relayed", "is_resumed", b"is_resumed", "is_stored", b"is_stored", "is_unavailable", b"is_unavailable", "left_ms", b"left_ms", "max_wait_ms", b"max_wait_ms", "method", b"method", "next_call", b"next_call", "patience_ms", b"patience_ms", "place", b"place", "place_of", b"place_of", "request_id", b"request_id", "result", b"result", "running_ms", b"running_ms", "runs_at", b"runs_at", "scope", b"scope", "sends_receipts", b"sends_receipts", "service_name", b"service_name", "size", b"size", "timeout_ms", b"timeout_ms", "tries", b"tries", "waited_ms", b"waited_ms", "worked_ms", b"worked_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__place: _TypeAlias = _typing.Literal["place"]  # noqa: Y015
     _WhichOneofArgType__place: _TypeAlias = _typing.Literal["_place", b"_place"]  # noqa: Y015
@@ -584,6 +603,7 @@ class SlotResponse(_message.Message):
     HEIR_FIELD_NUMBER: _builtins.int
     PLACE_OF_FIELD_NUMBER: _builtins.int
     PLACE_FIELD_NUMBER: _builtins.int
+    MAY_CANCEL_FIELD_NUMBER: _builtins.int
     call: _builtins.int
     address: _builtins.str
     """The member at which the call has its slot, as `host:port`."""
@@ -630,6 +650,10 @@ class SlotResponse(_message.Message):
     """With `call` 0: the call whose `place` was asked for."""
     place: _builtins.int
     """An estimate of how many waiting calls go before it, plus 1. It is 1 for a call that no longer waits."""
+    may_cancel: _builtins.bool
+    """With `address`: the call may have a deadline, and may be cancelled. Either the member's load reports show the end of
+    its work, or the service has `cancelOnDisconnect`.
+    """
     @_builtins.property
     def queue_balancers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
@@ -656,10 +680,11 @@ class SlotResponse(_message.Message):
         heir: _builtins.int = ...,
         place_of: _builtins.int = ...,
         place: _builtins.int = ...,
+        may_cancel: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "heir", b"heir", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "pass_to_heir_ms", b"pass_to_heir_ms", "place", b"place", "place_of", b"place_of", "queue_balancers", b"queue_balancers", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "address", b"address", "call", b"call", "ends_passing_on", b"ends_passing_on", "heir", b"heir", "is_bad_input", b"is_bad_input", "is_cut_off", b"is_cut_off", "may_cancel", b"may_cancel", "obstacle", b"obstacle", "overrun", b"overrun", "pass_on_ms", b"pass_on_ms", "pass_to_heir_ms", b"pass_to_heir_ms", "place", b"place", "place_of", b"place_of", "queue_balancers", b"queue_balancers", "refusal", b"refusal", "takes_receipts", b"takes_receipts", "unproven_ms", b"unproven_ms", "use_by_ms", b"use_by_ms", "wants_ping", b"wants_ping", "wants_receipt", b"wants_receipt"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__unproven_ms: _TypeAlias = _typing.Literal["unproven_ms"]  # noqa: Y015
     _WhichOneofArgType__unproven_ms: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms"]  # noqa: Y015

@@ -101,11 +101,16 @@ class ServiceDiscoveryGrpcServicer:
     def TakeSlots(self, request_iterator, context):
         """The queue of a service with `queue: true`. A client asks for a slot before each call, and gets the address of a
         member as soon as one is free. It calls the member there, and then gives the slot back. One stream carries any
-        number of calls of one service, and its end frees all their slots.
+        number of calls of one service, and its end abandons them all.
+
+        A slot must last as long as the member's work. So unless its grant has `may_cancel`, a client sends the call without
+        a deadline, and never cancels it. If its caller leaves, it says `is_left`, and gives the slot back when the member is
+        done. If it abandons such a call, nothing shows the end of the work, and the member gets a new process.
 
         A client that has calls must send something each second; if it has nothing else, a ping. After 3 silent seconds, or
-        60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, and the balancer takes them, it loses only
-        its slots after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has no queue.
+        60 without calls, the stream ends with UNAVAILABLE. If it sends receipts, it keeps the stream for 60 s, loses only the
+        slots with `may_cancel` after 3 s, and needs no pings while all its calls wait. FAILED_PRECONDITION: the service has
+        no queue.
 
         In a cluster with etcd, any balancer relays the stream to the one that has the queue. A client saves that detour
         by using the first of `queue_balancers` that answers. When the queue moves, the stream ends with UNAVAILABLE.

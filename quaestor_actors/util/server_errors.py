@@ -31,8 +31,8 @@ DEADLINE_REFUSAL = grpc.StatusCode.RESOURCE_EXHAUSTED, "the server is overloaded
 SDK_REFUSALS = frozenset((SHUTDOWN_REFUSAL, OVERLOAD_REFUSAL, DEADLINE_REFUSAL))
 """The statuses by which the SDK's servers say that they have not begun a call."""
 
-SLOT_KEY = "quaestor-slot-bin"
-"""The metadata by which a channel of 0.5.0 marks a call that has come through a queue. Its value names the service."""
+REFUSAL_KEY = "quaestor-refused"
+"""The trailer that comes with each of `SDK_REFUSALS`. It repeats the call's `user-agent`.
 
-REFUSAL_TRAILER = "quaestor-refused", "1"
-"""The trailer that comes with each of `SDK_REFUSALS`, unless a server has only passed it on from a call of its own."""
+A channel names the member's address in that header. So it knows a refusal that a server has only passed on.
+"""

@@ -13,7 +13,7 @@ from typing import Any, TypeAlias
 import grpc
 
 from quaestor_actors.rpc import load_reporting_pb2, process_admin_pb2
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SERVER_ERROR_CODES, SLOT_KEY
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_KEY, SERVER_ERROR_CODES
 from quaestor_actors.worker.gate import Gate
 from quaestor_actors.worker.load import ServiceLoad, get_gate
 from quaestor_actors.worker.reporter import ORCA_SERVICE_NAME, OrcaTrailer
@@ -92,7 +92,7 @@ class CountRequests(grpc.ServerInterceptor):
             # gRPC answers with UNIMPLEMENTED.
             self._load.add_failure()
             return None
-        if (gate := find_gate(self._load, handler_call_details)) is not None:
+        if (gate := get_gate(self._load)).queued_services:
             handler = run_within(handler, partial(take_turn, gate, handler_call_details.method))
         serializer = CountingSerializer(handler, (bytes,))
         # Another thread may set the trailing metadata of a non-blocking method at any time.
@@ -308,29 +308,12 @@ def _is_non_blocking(handler: Handler) -> bool:
     return handler.response_streaming and getattr(function_of(handler), "experimental_non_blocking", False)
 
 
-def find_gate(load: ServiceLoad, details: grpc.HandlerCallDetails) -> Gate | None:
-    """Return the gate of a load if a call must pass it.
-
-    Servers forward metadata, so the mark of a 0.5.0 client counts only until the load is told whether it has a queue.
-    """
-    gate = get_gate(load)
-    return gate if gate.queued_services or (gate.trusts_marks and _read_slot(details)) else None
-
-
-def find_uncounted_gate(loads: Mapping[str, ServiceLoad], details: grpc.HandlerCallDetails) -> Gate | None:
-    """Return the gate for a call that no `CountRequests` assigns to one of the server's loads."""
-    if len(distinct := set(loads.values())) == 1 and (gate := get_gate(*distinct)).queued_services:
-        return gate
-    load = loads.get(_read_slot(details))
-    return None if load is None else find_gate(load, details)
-
-
-def _read_slot(details: grpc.HandlerCallDetails) -> str:
-    """Return the service through whose queue a call of a 0.5.0 client has come, or ""."""
-    for key, value in details.invocation_metadata or ():
-        if key == SLOT_KEY and isinstance(value, bytes):
-            return value.decode(errors="replace")
-    return ""
+def take_sole_gate(loads: Mapping[str, ServiceLoad]) -> Gate | None:
+    """Return the gate for all calls of a server without `CountRequests`. With several loads, nothing assigns a call."""
+    if len(distinct := set(loads.values())) != 1:
+        return None
+    (gate := get_gate(*distinct)).sees_all_calls = True
+    return gate
 
 
 @contextmanager
@@ -348,5 +331,6 @@ def take_turn(gate: Gate, method: str, context: grpc.ServicerContext) -> Iterato
 
 def refuse_call(context: Any, code: grpc.StatusCode, reason: str) -> Any:
     """End a call that has not begun, so that channels repeat it elsewhere. An asyncio method awaits the result."""
-    context.set_trailing_metadata((REFUSAL_TRAILER,))
+    agent = next((value for key, value in context.invocation_metadata() if key == "user-agent"), "")
+    context.set_trailing_metadata(((REFUSAL_KEY, agent),))
     return context.abort(code, reason)

@@ -27,8 +27,12 @@ class Gate:
         self._waiting: dict[Wake, str] = {}
         self.queued_services: set[str] = set()
         """While there is one, all counted calls pass the gate. A balancer says that whenever it asks for the load."""
-        self.trusts_marks = True
-        """Whether the calls that a 0.5.0 client has marked pass the gate, too. False once a queue has been denied."""
+        self.cancelling_services: set[str] = set()
+        """Those that have `cancelOnDisconnect`."""
+        self.sees_all_calls = False
+        """Whether a server without `CountRequests` leads its calls through the gate."""
+        self.has_lost_work = False
+        """A coroutine was cancelled that may have awaited a thread. The queue must no longer trust the reports."""
         self.times_asked = 0
 
     def enter(self, wake: Wake, method: str = "") -> bool:

@@ -167,7 +167,8 @@ class ServiceLoad:
     def report(self) -> LoadReportResponse:
         """Return the current load as a balancer gets it."""
         self._measure_machine()
-        gated = self._gate.count_calls()
+        gated = (gate := self._gate).count_calls()
+        sees_calls = (self.reports_orca or gate.sees_all_calls) and not gate.has_lost_work
         with self._lock:
             return LoadReportResponse(
                 timestamp_ticks=_to_dotnet_ticks(self._changed_at),
@@ -185,6 +186,7 @@ class ServiceLoad:
                 answered_requests=self._answered,
                 busy_seconds=self._meter.busy_s,
                 load_id=self._id,
+                misses_calls=bool(gate.queued_services) and not sees_calls,
             )
 
     def measure_throughput(self) -> Throughput | None:

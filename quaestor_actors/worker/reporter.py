@@ -135,7 +135,8 @@ def find_load(loads: Mapping[str, ServiceLoad], own_scope: str, request: LoadRep
         gate.queued_services.add(request.service_name)
     elif request.HasField("has_queue"):
         gate.queued_services.discard(request.service_name)
-        gate.trusts_marks = False
+    cancelling = gate.cancelling_services
+    (cancelling.add if request.cancels_on_disconnect else cancelling.discard)(request.service_name)
     return load
 
 

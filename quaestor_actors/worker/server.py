@@ -22,6 +22,7 @@ from grpc_reflection.v1alpha import reflection
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, process_admin_pb2, process_admin_pb2_grpc
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
+from quaestor_actors.util.time_to_finish import SHUTDOWN_VARIABLE
 from quaestor_actors.worker import shared_port, stacks
 from quaestor_actors.worker.cancellation import CancellableRequests, CancelServicer
 from quaestor_actors.worker.counting import (
@@ -29,10 +30,10 @@ from quaestor_actors.worker.counting import (
     CountedMethods,
     CountRequests,
     Handler,
-    find_uncounted_gate,
     function_of,
     refuse_call,
     run_within,
+    take_sole_gate,
     take_turn,
 )
 from quaestor_actors.worker.load import ServiceLoad
@@ -55,6 +56,9 @@ CLOSE_GRACE_S = 0.02
 """Without it, gRPC ends the connections at shutdown with an error that clients log."""
 WHOLE_SERVER = ""
 """The service name that stands for it in health checks."""
+
+GRACE_SHARE, LONE_GRACE_S = 0.9, 10.0
+"""Of the time until SIGKILL, so that the program can still tidy up; and the time outside a cluster."""
 
 _DRAIN_POLL_S = 0.005
 
@@ -91,7 +95,7 @@ class WorkerServer:
         loads: Mapping[str, ServiceLoad],
         scope: str = "",
         threads: int = _USUAL_THREADS,
-        grace_s: float = 10.0,
+        grace_s: float | None = None,
         reflected: tuple[str, ...] = (),
         interceptors: Sequence[grpc.ServerInterceptor] = (),
         cancellable: CancellableRequests | None = None,
@@ -114,6 +118,7 @@ class WorkerServer:
                 need them. Health and load have threads of their own, so they are answered even when all are busy.
             grace_s: How long running requests may take to finish after SIGTERM. Then their calls are cancelled. Code
                 that ignores this keeps the process alive until it returns, or until the cluster kills the process.
+                None: nine tenths of the agent's `maxShutdownTimeSeconds`, or 10 s outside a cluster.
             reflected: Full names of your services, for grpcurl and similar tools.
             interceptors: gRPC's, the first outermost; `CountRequests` is one.
             cancellable: The running requests that an administrator can cancel; None: the server does not offer that.
@@ -131,7 +136,7 @@ class WorkerServer:
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
         self._health_names = (WHOLE_SERVER, *loads)
-        self._grace_s = grace_s
+        self._grace_s = choose_grace_s(grace_s)
         self._reflected = reflected
         self._cancellable = cancellable
         self._stopped = threading.Event()
@@ -239,6 +244,12 @@ class WorkerServer:
             os.write(self._wakeup_write_fd, b"\0")
 
 
+def choose_grace_s(given_s: float | None) -> float:
+    if given_s is not None:
+        return given_s
+    return GRACE_SHARE * float(text) if (text := os.environ.get(SHUTDOWN_VARIABLE)) else LONE_GRACE_S
+
+
 def unmute_grpc() -> None:
     """Let the exceptions of methods reach standard error, in a program that has not set up logging.
 
@@ -281,8 +292,7 @@ class _Admission(grpc.ServerInterceptor):
         self.is_open = True
         self._limit = math.inf if limit is None else limit
         self._counters = counters
-        self._uncounted = {} if counters else dict(loads)
-        """The loads whose gates no `CountRequests` keeps."""
+        self._gate = None if counters else take_sole_gate(loads)
         self._refusal_pool = refusal_pool
         """So that refusals need not wait for running requests."""
         self._executor = executor
@@ -317,7 +327,7 @@ class _Admission(grpc.ServerInterceptor):
         handler = continuation(details)
         if handler is None:
             return None
-        if self._uncounted and (gate := find_uncounted_gate(self._uncounted, details)) is not None:
+        if (gate := self._gate) is not None and gate.queued_services:
             handler = run_within(handler, partial(take_turn, gate, details.method))
         return run_within(handler, request.count)
 

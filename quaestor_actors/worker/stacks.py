@@ -8,6 +8,7 @@ import gc
 import sys
 import traceback
 from collections.abc import Collection, Iterator
+from itertools import chain
 from types import AsyncGeneratorType, CoroutineType, FrameType
 from typing import Any
 
@@ -16,23 +17,23 @@ from quaestor_actors.util.signal_names import STACKS_SIGNAL
 _STDERR = 2
 
 
-def log_threads_on_request(*, chain: bool = False) -> None:
+def log_threads_on_request(*, chains: bool = False) -> None:
     """It also works while a thread holds the GIL."""
-    faulthandler.register(STACKS_SIGNAL, file=_STDERR, all_threads=True, chain=chain)
+    faulthandler.register(STACKS_SIGNAL, file=_STDERR, all_threads=True, chain=chains)
 
 
-def log_tasks_on_request(tasks: Collection[asyncio.Task[Any]]) -> None:
+def log_tasks_on_request(*groups: Collection[asyncio.Task[Any]]) -> None:
     """A coroutine that waits is on no thread's stack."""
 
     def log() -> None:
-        for task in tasks:
+        for task in chain(*groups):
             stack = traceback.StackSummary.extract((each, each.f_lineno) for each in _follow_awaits(task.get_coro()))
             sys.stderr.write(f"A call waits here (most recent call last):\n{''.join(stack.format())}")
         sys.stderr.flush()
 
     faulthandler.unregister(STACKS_SIGNAL)
     asyncio.get_running_loop().add_signal_handler(STACKS_SIGNAL, log)
-    log_threads_on_request(chain=True)
+    log_threads_on_request(chains=True)
 
 
 def _follow_awaits(awaited: Any) -> Iterator[FrameType]:

@@ -50,6 +50,15 @@ class Story:
     def request(self, client, count, work_s, caller, **options):
         return self.call(client, count, work_s, kind=Request, caller=caller, **options)
 
+    def idempotent(self, client, count, work_s):
+        return self.call(client, count, work_s, is_idempotent=True)
+
+    def hurry(self, client, count, work_s):
+        return self.call(client, count, work_s, timeout_s=0.5)
+
+    def kill_client(self, number):
+        _pick(self.world.clients, number).kill()
+
     def stream(self, client, count, work_s):
         return self.call(client, count, work_s, reads_s=0)
 
@@ -163,7 +172,8 @@ class Story:
 
     def check_calls(self):
         for call in self.world.calls:
-            if any(call in each for each in self.bad_inputs.values()):
+            is_left = call.is_killed or call.deadline <= call.ends[0][0]
+            if is_left or any(call in each for each in self.bad_inputs.values()):
                 continue
             assert codes([call]) != ["INVALID_ARGUMENT"], f"{call} was taken for bad input"
             if call.work_s == STUCK_S:
@@ -171,7 +181,7 @@ class Story:
             elif self._has_met_bad_input(call):
                 continue
             # In an outage, clients send calls of which nobody knows, also behind stuck ones.
-            elif not (call.lost_members and self.outages.touch(call.starts[0] if call.starts else call.ends[0][0])):
+            elif not (call.lost_members and self.outages.touch(*call.starts[:1] or (call.began_at, call.ends[0][0]))):
                 assert (len(call.starts), codes([call])) == (1, ["OK"]), f"{call} was cut off"
             elif call.may_repeat and call.lost_members == 1 and not self._has_overrun_by_waiting(call):
                 assert codes([call]) == ["OK"], f"{call} was not repeated"
@@ -180,7 +190,7 @@ class Story:
         """One more process may have to show which of a member's calls is the cause, and one that it was no outage."""
         for calls in self.bad_inputs.values():
             is_disturbed = self.release or self.outages.touch(calls[0].began_at, self.world.now)
-            if self.is_seen(calls[0]) and not is_disturbed and (others := self._count_harmful_beside(calls)) < 3:
+            if not is_disturbed and (others := self._count_harmful_beside(calls)) < 3:
                 cost = sum(any(_has_cost(call, each) for call in calls) for each in self.world.processes.values())
                 assert cost <= 2 + (self.world.capacity > 1) + (others > 0), calls
 
@@ -195,10 +205,6 @@ class Story:
         answers = [each.ends[0][0] for each in self.world.calls if each.ends and codes([each]) == ["OK"]]
         gaps = [(min(own[1], each[1]), max(own[0], each[0])) for each in spans.values()]
         return sum(not any(start < at < end for at in answers) for start, end in gaps)
-
-    def is_seen(self, call):
-        """A server without load reports does not show what becomes of a call that a channel has given up."""
-        return self.world.has_sdk or call.caller or call.effect or not call.is_cancelled
 
     def _has_overrun_by_waiting(self, call):
         """A balancer that hears of a call afterwards takes its wait at the member's gate for work."""

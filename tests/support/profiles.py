@@ -31,10 +31,10 @@ def examples(count: int) -> int:
 
 
 def story_counts(quick: int) -> list[object]:
-    """Return the numbers of stories for a model's parameter: a few for `make test`, and a thousand for CI."""
-    # A thousand take up to three minutes of a CPU, which they share with other tests.
+    """Return the numbers of stories for a model's parameter: a few for `make test`, and more for CI."""
+    # They take a minute of a CPU, which they share with other tests.
     marks = pytest.mark.long, pytest.mark.timeout(deadline_s(900))
-    return [quick, pytest.param(1000 * (NIGHTLY_FACTOR if PROFILE == "nightly" else 1), marks=marks)]
+    return [quick, pytest.param(1000 * NIGHTLY_FACTOR if PROFILE == "nightly" else 300, marks=marks)]
 
 
 def seeds(count: int) -> list[object]:

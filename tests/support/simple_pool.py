@@ -79,7 +79,7 @@ class Lane:
 
 
 class Member:
-    """It also finishes the work of a client that has left."""
+    """It ignores cancellation, and finishes the work of a client that has left."""
 
     def __init__(self, world, port, capacity):
         self.world, self.port, self.capacity, self.lane = world, port, capacity, Lane(world)
@@ -183,7 +183,7 @@ class Balancer:
             traffic=self.traffic,
             on_client=bool,
             on_demand=world.on_demand,
-            on_rest=bool,
+            on_poll_news=bool,
             on_traffic=self._publish,
             on_ended=lambda _, calls: world.counted.extend(calls),
             poll_load=self._poll,
@@ -376,10 +376,20 @@ class Client:
         self._arrivals[way] = max(self._arrivals.get(way, 0.0), self.world.now + (WAY_S + self.distance_s))
         self.world.at(self._arrivals[way], way._arrive, partial(function, *arguments))
 
+    def kill(self):
+        self.loop.is_dead = self.reader.is_dead = True
+        for router in self.routers.values():
+            if (stream := router.watch.slots.link._stream) is not None:
+                stream.wire.cancel()
+        for call in [each for each in self.world.calls if each.client is self and not each.ends]:
+            call.is_killed = True
+            call.ends.append((self.world.now, Code.CANCELLED))
+        self.world.clients[self.world.clients.index(self)] = Client(self.world)
+
     def learn_members(self):
         answer = PollServiceResponse(has_queue=True)
         for member in self.world.registered:
-            answer.members.add(host_name="m", port=member.port, capacity=member.capacity)
+            answer.members.add(host_name="m", port=member.port, capacity=member.capacity, has_gate=self.world.has_sdk)
         for router in self.routers.values():
             router.watch.state = service_watch.WatchState.CURRENT
             router.watch.picker.update(answer, (), self.world.now)
@@ -391,13 +401,14 @@ class Call:
     With `reads_s` it is a stream: it is not repeated once it has begun, and its caller reads for so long after its end.
     """
 
-    caller = ""
+    caller, is_killed = "", False
 
     def __init__(self, client, service, *, work_s, timeout_s=None, fails=False, is_background=False, **options):
         self.client, self.service, self.work_s, self.fails = client, service, work_s, fails
         self.world, self.router, self.is_background = client.world, client.routers[service], is_background
         self.method, self.reads_s = options.pop("method", WORK), options.pop("reads_s", None)
         self.has_met_broken, self.is_cancelled, self.lost_members = False, False, 0
+        self.is_idempotent = options.pop("is_idempotent", False)
         self.effect, data, size = options.pop("effect", ""), options.pop("data", None), options.pop("size", None)
         self.tries = self._begin(timeout_s, **options)
         self.tries.size = size
@@ -405,29 +416,38 @@ class Call:
         self.began_at, self.deadline = self.tries.began_at, self.tries.deadline
         self.starts, self.ends, self.error = [], [], ""
         self._attempt = self._turn = None
+        self.freed_at = math.inf
+        """When its client has last given a slot back."""
         self.world.calls.append(self)
         self._route()
 
     def _begin(self, timeout_s):
         metadata = [BACKGROUND] * self.is_background
         return retries.CallTries(
-            self.router.budget, max_tries=MAX_TRIES, timeout_s=timeout_s, method=self.method, metadata=metadata
+            self.router.budget,
+            max_tries=MAX_TRIES,
+            timeout_s=timeout_s,
+            method=self.method,
+            metadata=metadata,
+            is_idempotent=self.is_idempotent,
         )
 
     @property
     def may_repeat(self):
-        return self.reads_s is None
+        return self.is_idempotent and self.reads_s is None
 
     @property
     def way_s(self):
         return WAY_S + self.client.distance_s
 
     def __repr__(self):
-        client = self.world.clients.index(self.client)
+        client = self.world.clients.index(self.client) if self.client in self.world.clients else "dead"
         return f"<call of client {client} at {self.began_at:.3f}: began {self.starts}, ended {self.ends}>"
 
     def cancel(self):
         self.is_cancelled |= not self.ends
+        if self.client.loop.is_dead:
+            return
         if self._attempt is not None:
             self._leave_member()
         elif not self.ends:
@@ -436,7 +456,14 @@ class Call:
             self.ends.append((self.world.now, Code.CANCELLED))
 
     def _leave_member(self):
-        self._on_status(self._attempt, Code.CANCELLED, "")
+        self._leave(self._attempt, Code.CANCELLED)
+
+    def _leave(self, attempt, code):
+        if not attempt.is_followed:
+            self._on_status(attempt, code, "")
+        elif attempt is self._attempt and not self.ends:
+            self.router.leave(attempt, has_answer=False)
+            self.ends.append((self.world.now, code))
 
     def _route(self):
         self._steps = self.router.route(self.tries)
@@ -461,9 +488,7 @@ class Call:
     def _send(self, attempt):
         self._attempt, location = attempt, attempt.connection.location
         reply = partial(self.client.loop.call_later, self.way_s + (self.reads_s or 0), self._on_status, attempt)
-        self.client.loop.call_later(
-            self.deadline - self.world.now, self._on_status, attempt, Code.DEADLINE_EXCEEDED, ""
-        )
+        self.client.loop.call_later(self.deadline - self.world.now, self._leave, attempt, Code.DEADLINE_EXCEEDED)
 
         def arrive():
             if (member := self.world.find_member(location.address)) is None or self.world.now < self.client.cut_until:
@@ -479,13 +504,16 @@ class Call:
         self._attempt, location = None, attempt.connection.location
         if member := self.world.find_member(location.address):
             member.lane.call_later(WAY_S, member.forget, self)
-        self._count_at(location, code)
+        is_late = code is Code.OK and self.ends and self.ends[0][1] is Code.DEADLINE_EXCEEDED
+        self._count_at(location, Code.DEADLINE_EXCEEDED if is_late else code)
+        self.freed_at = self.world.now
         status = attempt.read_status(SimpleNamespace(code=lambda: code, details=lambda: details))
-        self.error, self.tries.can_repeat = status.details, self.may_repeat or not self.starts
+        self.error = status.details
+        self.tries.can_repeat &= self.reads_s is None or not self.starts
         self.router.end(attempt, status, is_repeated=(is_repeated := self.tries.should_retry(status, location)))
         if is_repeated:
             self._route()
-        else:
+        elif not self.ends:
             self.ends.append((self.world.now, status.code))
 
     def _count_at(self, location, code):
@@ -609,6 +637,18 @@ class World:
             if self._events[0][0] > self.now:
                 check()
         self.now = end
+
+    def check_once(self):
+        for call in self.calls:
+            assert len(call.starts) <= min(MAX_TRIES, 1 + call.lost_members * call.may_repeat), f"{call} ran too often"
+
+    def check_capacity(self, outages):
+        """The one excuse is a partition: clients at different balancers cannot know of each other's calls."""
+        for at, calls in self.overfilled:
+            assert not self.has_sdk, f"a member has run more calls than its capacity: {calls}"
+            began_at = min(max(start for start in each.starts if start <= at) for each in calls)
+            is_parted = outages.touch(began_at, at) and len({each.client for each in calls}) > 1
+            assert is_parted, f"a member was sent too many calls: {calls}"
 
     def find_member(self, address):
         return next((each for each in self.members if address == f"m:{each.port}"), None)

@@ -107,6 +107,17 @@ class _Handler(BaseHTTPRequestHandler):
             time.sleep(0.01)
         self.wfile.write(b"0\r\n\r\n")
 
+    def answer_deaf(self):
+        """Stream, and work on until `released` whatever becomes of the connection."""
+        self.wfile.write(b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n6\r\ntoken\n\r\n")
+        self.server.released.wait(PATIENCE_S)
+        self.wfile.write(b"0\r\n\r\n")
+
+    def answer_dying(self):
+        """Close the port, and then the connection, as the end of a process does."""
+        self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\nhalf")
+        self.server.close()
+
     def answer_quiet(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: hello\n\n")
         self.answer_watching()
@@ -128,6 +139,10 @@ class _Handler(BaseHTTPRequestHandler):
     def answer_loading(self):
         """`/loading/503` has that status until `released`."""
         self.answer_echo(200 if self.server.released.is_set() else int(self.path[-3:]))
+
+    def answer_overworked(self):
+        time.sleep(0.3)
+        self.answer_status()
 
     def answer_tidying(self):
         self.answer_echo(409 if self.server.requests.count(self.path) == 1 else 200)
@@ -199,6 +214,7 @@ class WebPool(ExitStack):
         self.address = f"127.0.0.1:{self.running.port}"
         self.members = [self.enter_context(closing(WebMember())) for _ in range(members * len(names))]
         registered = [registration(each.port, service=names[at // members]) for at, each in enumerate(self.members)]
+        self.addresses = tuple(each.location.address for each in registered)
         self.running.register(*registered)
         if specs[0].has_queue:
             self.running.expect_offered(*registered)
@@ -208,9 +224,13 @@ class WebPool(ExitStack):
         return self.ask(max_call_s=max_call_s).overruns
 
     def ask(self, **changes):
-        serving = tuple(registration(each.port).location.address for each in self.members)
-        (answer,) = self.running.balancer.ask_pools(build_question(**{"serving": serving, **changes}))
+        (answer,) = self.running.balancer.ask_pools(build_question(**{"serving": self.addresses, **changes}))
         return answer
+
+    def replace_blocked(self):
+        """Stand in for the supervisor, and give a new process to each member that the queue asks one for."""
+        wait_until(lambda: WebPool.ask(self).blocked, what="a member that needs a new process")
+        self.running.register(*(registration(each.port, incarnation=2) for each in self.members))
 
     def expect_waiting(self, count):
         def count_waiting():

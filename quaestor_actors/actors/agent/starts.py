@@ -45,6 +45,7 @@ from quaestor_actors.core.member_name import MemberName
 from quaestor_actors.core.probe import can_distinguish_processes
 from quaestor_actors.core.spec import AgentSpec, Slot
 from quaestor_actors.errors import SpawnError
+from quaestor_actors.util.time_to_finish import SHUTDOWN_VARIABLE
 
 if TYPE_CHECKING:
     from quaestor_actors.actors.agent.floating_step import FloatingStep
@@ -116,6 +117,7 @@ class Starts:
         agent, name = self._agent, to_member_id(effect.member_id)
         tag = agent.tag_process(name, effect.incarnation, port)
         environment = add_xds_bootstrap(agent.environment, launch, agent.plan.xds_control_plane, name)
+        environment = {**environment, SHUTDOWN_VARIABLE: f"{agent.rules.shutdown_deadline_s:g}"}
         if launch.has_notify_socket:
             try:
                 environment = {**environment, **self._notifications.open_socket(tag, launch)}

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 
 UNKNOWN_MEMBER_STATE = DisplayState.UNKNOWN.value
 """The state that is shown for a member whose host or supervisor does not answer."""
+_PREVIOUS = "its previous process"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -120,6 +121,15 @@ class MemberView(WireMessage):
     @property
     def is_resting(self) -> bool:
         return self.is_spare and self.state == MemberState.STOPPED
+
+    @property
+    def has_previous_process(self) -> bool:
+        return self.beside.startswith(_PREVIOUS)
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether it is to stop, but only when its callers have their answers."""
+        return self.state == MemberState.DRAINING and self.deadline is None
 
     @property
     def is_running_step(self) -> bool:
@@ -447,7 +457,7 @@ def build_member_view(
     return MemberView(
         member=member.member_id,
         state=member.state.value,
-        reason=member.drained if member.is_resting and member.drained else member.reason,
+        reason=member.drained if member.is_resting and member.drained else member.reason + _describe_callers(member),
         since=epoch_of_zero + member.since,
         pid=member.pid,
         host=host,
@@ -495,8 +505,13 @@ def _describe_beside(member: Member, successor: Member) -> str:
     if successor.incarnation == member.incarnation and successor.fingerprint:
         return "the changed health check is being tested on it"
     if successor.incarnation < member.incarnation and not successor.should_run:
-        return f"its previous process{where} is {successor.state.value}"
+        return f"{_PREVIOUS}{where} is {successor.state.value}{_describe_callers(successor)}"
     return f"its successor{where} is {successor.state.value}"
+
+
+def _describe_callers(member: Member) -> str:
+    is_awaited = member.state is MemberState.DRAINING and member.deadline is None
+    return f"; a caller still waits, and `kill {member.pid}` would cut it off" if is_awaited else ""
 
 
 def map_loads_to_members(members: Iterable[MemberView], loads: Iterable[LoadView]) -> dict[str, float]:

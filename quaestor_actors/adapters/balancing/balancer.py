@@ -330,6 +330,7 @@ class _Engine:
             traffic=self.traffic,
             on_report=self._on_polled_report,
             is_resting=lambda service: self.queues.tell_rest(service),  # noqa: PLW0108 - it is made below
+            has_only_gateway=lambda service: self.queues.has_only_gateway(service),  # noqa: PLW0108 - likewise
             has_own_ranking=not isinstance(ranking, LeastLoaded),
             get_order=lambda service: self.places.get_order(service),  # noqa: PLW0108 - likewise
         )
@@ -341,7 +342,7 @@ class _Engine:
             on_traffic=self._publish_shares,
             on_ended=self._on_calls_ended,
             on_demand=lambda service: on_notice(MembersWanted(service)),
-            on_rest=lambda service: self._polls.refresh([service]),
+            on_poll_news=lambda service: self._polls.refresh([service]),
             poll_load=self._poll_now,
             post=loop.post,
         )
@@ -499,8 +500,8 @@ class _Engine:
         channel = self._health_watch.get_channel(registration)
         assert channel is not None  # noqa: S101 - it has just reported the health
         is_watchable = not self._health_watch.has_low_stream_limit(registration)
-        has_queue = self._find_service(registration.location).has_queue
-        self._load_watch.start(registration, channel, is_watchable=is_watchable, has_queue=has_queue)
+        service = self._find_service(registration.location)
+        self._load_watch.start(registration, channel, is_watchable=is_watchable, service=service)
 
     def on_load_requested(self, registration: Registration) -> None:
         with self._lock:

@@ -35,6 +35,7 @@ from quaestor_actors.core.balancing.load_schedule import (
     WatchLoad,
 )
 from quaestor_actors.core.location import Location, Registration
+from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc, orca_pb2
 from quaestor_actors.util.backoff import grow_delay
 
@@ -51,6 +52,7 @@ _END_REASONS = {
     grpc.StatusCode.RESOURCE_EXHAUSTED: WatchEndReason.CROWDED,
     grpc.StatusCode.OUT_OF_RANGE: WatchEndReason.UNMONITORED,
 }
+_PLAIN_SERVICE = ServiceSpec(name="")
 
 
 class LoadListener(Protocol):
@@ -95,7 +97,7 @@ class _Target:
     connection: _Connection
     demand: ServiceDemand
     is_watchable: bool
-    has_queue: bool
+    service: ServiceSpec
     watch_task: asyncio.Task[None] | None = None
     poll_task: asyncio.Task[None] | None = None
     orca_task: asyncio.Task[None] | None = None
@@ -106,7 +108,8 @@ class _Target:
             scope=location.scope,
             service_name=location.service_name,
             min_interval_ms=min_interval_ms,
-            has_queue=self.has_queue,
+            has_queue=self.service.has_queue,
+            cancels_on_disconnect=self.service.cancels_on_disconnect,
         )
 
 
@@ -140,7 +143,7 @@ class LoadWatch:
         channel: grpc.aio.Channel,
         *,
         is_watchable: bool = True,
-        has_queue: bool = False,
+        service: ServiceSpec = _PLAIN_SERVICE,
     ) -> None:
         location = registration.location
         if (previous := self._targets.get(location)) is not None:
@@ -150,7 +153,7 @@ class LoadWatch:
             connection = self._connections[channel] = _Connection(channel, stub)
         connection.users += 1
         demand = self._demands.setdefault(get_service_key(location), ServiceDemand())
-        target = self._targets[location] = _Target(registration, connection, demand, is_watchable, has_queue)
+        target = self._targets[location] = _Target(registration, connection, demand, is_watchable, service)
         self._perform(self._schedule.start(target, is_watchable=is_watchable, now=self._loop.time()))
 
     def stop(self, registration: Registration) -> None:
@@ -354,6 +357,7 @@ def _to_load_report(response: load_reporting_pb2.LoadReportResponse) -> LoadRepo
         answered_requests=response.answered_requests,
         busy_s=response.busy_seconds if response.HasField("busy_seconds") else None,
         load_id=response.load_id,
+        misses_calls=response.misses_calls,
         oldest_request=(response.oldest_method, response.oldest_seconds)
         if response.HasField("oldest_seconds")
         else None,

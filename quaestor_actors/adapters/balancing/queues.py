@@ -84,7 +84,8 @@ class _Queue:
     has_served: bool = False
     is_cut_off: bool = False
     is_resting: bool = False
-    """As polls were last told."""
+    has_only_gateway: bool = True
+    """As polls were last told, like `is_resting`."""
     told_obstacle: str = ""
     order: Sequence[str] = ()
     """That of the balancers, if several share the queue."""
@@ -107,18 +108,18 @@ class ServiceQueues:
         on_traffic: Callable[[Iterable[TrafficEffect]], None],
         on_ended: Callable[[str, Sequence[CallRecord]], None],
         on_demand: Callable[[str], None],
-        on_rest: Callable[[ServiceKey], None],
+        on_poll_news: Callable[[ServiceKey], None],
         poll_load: Callable[[Location], None],
         post: Callable[[Callable[[], None]], None],
     ) -> None:
         """`post` brings a function to the owner's loop, on which all callbacks but `on_ended` run.
 
-        `on_rest` hears that a supervisor's word has changed whether a service rests.
+        `on_poll_news` hears that `tell_rest` or `has_only_gateway` has another answer.
         """
         self._view, self._traffic, self._post, self._on_ended = view, traffic, post, on_ended
         self._on_client, self._on_traffic, self._poll_load = on_client, on_traffic, poll_load
         self._on_demand, self._is_bypassed = on_demand, spec.xds is not None or spec.dns is not None
-        self._on_rest = on_rest
+        self._on_poll_news = on_poll_news
         self._started_at = time.monotonic()
         self._queues: dict[str, _Queue] = {}
         pools: list[Pool] = []
@@ -128,6 +129,7 @@ class ServiceQueues:
                 max_waiting=service.max_waiting_calls,
                 bad_input_s=service.bad_input_s,
                 is_shortest_first=service.order == CallOrder.SHORTEST_FIRST,
+                cancels_on_disconnect=service.cancels_on_disconnect,
             )
             self._queues[service.name] = _Queue(service.name, pool, Supervisors(pool, service.request_capacity or 1))
         self._lock = threading.Lock()
@@ -181,7 +183,7 @@ class ServiceQueues:
                 answer = queue.supervisors.answer(question, now := time.monotonic())
                 self._grant(queue)
                 if queue.is_resting != queue.pool.is_resting(now):
-                    self._post(partial(self._on_rest, ("", queue.service)))
+                    self._post(partial(self._on_poll_news, ("", queue.service)))
             is_known = now >= self._started_at + RETURN_S and not self._is_closed
             answers.append(replace(answer, is_known=is_known, is_bypassed=self._is_bypassed))
         return tuple(answers)
@@ -197,6 +199,9 @@ class ServiceQueues:
         with self._lock:
             queue.is_resting = queue.pool.is_resting(time.monotonic())
             return queue.is_resting
+
+    def has_only_gateway(self, service: ServiceKey) -> bool:
+        return (queue := self._find_queue(service)) is not None and queue.has_only_gateway and len(queue.order) <= 1
 
     def list_loading(self, service: str) -> list[str]:
         with self._lock:
@@ -222,6 +227,9 @@ class ServiceQueues:
                 self._grant(queue)
             if has_new_demand:
                 self._on_demand(queue.service)
+            if queue.has_only_gateway and queue.pool.has_direct_calls:
+                queue.has_only_gateway = False
+                self._on_poll_news(("", queue.service))
             self._judge(queue)
 
     def close(self) -> None:

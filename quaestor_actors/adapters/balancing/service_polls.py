@@ -41,12 +41,13 @@ class ServicePolls:
         traffic: TrafficTracker,
         on_report: Callable[[ClientReport], None],
         is_resting: Callable[[ServiceKey], bool],
+        has_only_gateway: Callable[[ServiceKey], bool],
         has_own_ranking: bool,
         get_order: Callable[[ServiceKey], Sequence[str]],
     ) -> None:
         self._spec, self._view, self._traffic, self._on_report = spec, view, traffic, on_report
         self._is_resting, self._has_own_ranking = is_resting, has_own_ranking
-        self._get_order = get_order
+        self._get_order, self._has_only_gateway = get_order, has_only_gateway
         self._waiting: dict[ServiceKey, dict[Reply, tuple[str, asyncio.TimerHandle]]] = {}
         """Each with the version that its client has."""
         self._responses: dict[ServiceKey, _Response] = {}
@@ -120,6 +121,7 @@ class ServicePolls:
             has_queue=spec.has_queue,
             is_cut_off=is_cut_off(self._view(), service),
             is_resting=is_resting,
+            has_only_gateway=spec.is_http and self._has_only_gateway(service),
         )
         # The balancers of other hosts do not know a member that only this host can reach.
         if spec.has_queue and not any(each.registration.is_local for each in entries):
@@ -133,6 +135,7 @@ class ServicePolls:
                 share=shares.get(location),
                 capacity=load.request_capacity,
                 reports_load=self._traffic.find_load_report(location) is not None,
+                has_gate=spec.has_queue and load.failed_requests is not None,
             )
         # The loads come afterwards, so their changes end no poll.
         message.version = blake2b(message.SerializeToString(deterministic=True), digest_size=8).hexdigest()

@@ -22,6 +22,7 @@ _REPEATED = "repeated"
 """In the place of a result: only a try has ended, and the call goes on."""
 _BY_BOTH: dict[tuple[int, str], End] = {
     (SlotRequest.ANSWERED, CallResult.CANCELLED): End.UNREAD,
+    (SlotRequest.ANSWERED, CallResult.EXPIRED_RUNNING): End.LATE,
     (SlotRequest.ABANDONED, CallResult.FAILED): End.LOST,
     (SlotRequest.ABANDONED, _REPEATED): End.LOST,
     (SlotRequest.UNUSED, CallResult.FAILED): End.UNREACHED,
@@ -60,8 +61,8 @@ def tell_pool(pool: Pool, client: Client, request: SlotRequest, now: float) -> N
         call = _parse_call(pool, client, request, now)
         call.worked_s -= running_s
         pool.claim(call, make_printable(request.runs_at), running_s=running_s, now=now)
-        if request.left_ms:
-            pool.abandon(client.calls[request.call])
+        if request.is_left:
+            pool.abandon(client.calls[request.call], is_unanswered=bool(request.left_ms))
     else:
         pool.enter(_parse_call(pool, client, request, now), now=now)
 
@@ -79,7 +80,9 @@ def decode_end(request: SlotRequest) -> End | None:
 def _tell_end(pool: Pool, client: Client, request: SlotRequest, now: float) -> None:
     if (call := client.calls.get(request.call)) is not None:
         end = decode_end(request) or call.name_end(may_be_sent=request.end != SlotRequest.UNUSED, now=now)
-        call.left_s = request.left_ms / 1000 or math.inf
+        call.left_s, call.earlier_tries = request.left_ms / 1000 or math.inf, max(call.earlier_tries, request.tries)
+        if call.slot is not None and request.is_unavailable:
+            pool.doubt(call.slot.address, now=now)
         if call.slot is not None and call.slot.death is None:
             call.slot.is_cut = request.is_cut or end is End.LOST
         pool.end(call, end, is_repeated=request.result == _REPEATED, now=now)
@@ -128,6 +131,7 @@ def encode_effect(
                 address=slot.address,
                 use_by_ms=math.ceil((slot.lapses_at - slot.call.began_at) * 1000),
                 wants_receipt=slot.wants_receipt,
+                may_cancel=slot.may_cancel,
                 pass_on_ms=0 if names_heirs else pass_on_ms,
                 pass_to_heir_ms=pass_on_ms if names_heirs else 0,
                 unproven_ms=None if unproven_s is None else round(unproven_s * 1000),

@@ -91,6 +91,9 @@ class SystemdNotifier:
     def notify_stopping(self, status_text: str) -> bool:
         return self._send("STOPPING=1", _format_status(status_text))
 
+    def extend_stop(self, seconds: float, status_text: str) -> bool:
+        return self._send(f"EXTEND_TIMEOUT_USEC={round(seconds * 1e6)}", _format_status(status_text))
+
     def ping_watchdog(self) -> bool:
         """Call this only when it is certain that the cluster is alive."""
         return self._send("WATCHDOG=1")

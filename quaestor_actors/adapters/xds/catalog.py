@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import replace
 from functools import lru_cache
 from hashlib import blake2b
 
@@ -68,7 +67,7 @@ class ServiceCache:
         service = self.by_name.get(name)
         if kind is ResourceKind.LISTENER:
             spec = self._find_spec(name)
-            return _build_listener(spec if service is None else replace(spec, xds_retries=limit_retries(service)))
+            return _build_listener(spec, limit_retries(service or XdsService(spec=spec)))
         if service is None:
             if kind is ResourceKind.CLUSTER:
                 return _build_cluster(XdsService(spec=self._find_spec(name)), dialect)
@@ -170,8 +169,8 @@ _MAX_CACHED_RESOURCES = 1024
 
 
 @lru_cache(maxsize=_MAX_CACHED_RESOURCES)
-def _build_listener(spec: ServiceSpec) -> _Resource:
-    return _add_version(resources.build_listener(spec))
+def _build_listener(spec: ServiceSpec, max_retries: int) -> _Resource:
+    return _add_version(resources.build_listener(spec, max_retries))
 
 
 def _build_cluster(service: XdsService, dialect: ClientDialect) -> _Resource:

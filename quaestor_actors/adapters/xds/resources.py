@@ -30,6 +30,7 @@ from quaestor_actors.adapters.connections.addresses import is_ip_literal
 from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.localities import Locality, ServiceTls, XdsPolicy
 from quaestor_actors.core.xds.names import CA_SECRET_NAME, CERTIFICATE_PROVIDER_NAME
+from quaestor_actors.util.idempotency import IDEMPOTENT
 
 _CONNECT_TIMEOUT_S = 1
 """After this time, Envoy tries another member."""
@@ -65,19 +66,18 @@ _ADS_CONFIG_SOURCE = config_source_pb2.ConfigSource(
 )
 
 
-def build_listener(spec: ServiceSpec) -> any_pb2.Any:
-    """Return the Listener resource that routes a client's target to the cluster of the same name."""
-    name = spec.name
-    route = route_components_pb2.RouteAction(cluster=name, hash_policy=_build_hash_policy(spec))
-    route.timeout.FromSeconds(0)  # The client's own deadline counts.
-    if spec.xds_retries:
-        retries = route.retry_policy
-        retries.retry_on = _RETRY_CONDITIONS
-        retries.num_retries.value = spec.xds_retries
-        retries.retry_back_off.base_interval.FromMilliseconds(round(_FIRST_RETRY_DELAY_S * 1000))
-        retries.retry_back_off.max_interval.FromMilliseconds(round(_MAX_RETRY_DELAY_S * 1000))
+def build_listener(spec: ServiceSpec, max_retries: int) -> any_pb2.Any:
+    """Return the Listener resource that routes a client's target to the cluster of the same name.
+
+    Without a policy, gRPC still repeats a call that no server has received.
+    """
+    name, (key, value) = spec.name, IDEMPOTENT
     host = route_components_pb2.VirtualHost(name=name, domains=["*"])
-    host.routes.add(match=route_components_pb2.RouteMatch(prefix=""), route=route)
+    declared = route_components_pb2.RouteMatch(prefix="")
+    declared.headers.add(name=key, exact_match=value)  # C++ 1.51 refuses its successor, `string_match`.
+    host.routes.add(match=declared, route=_build_route(spec, max_retries))
+    others = _build_route(spec, min(spec.xds_retries, max_retries))
+    host.routes.add(match=route_components_pb2.RouteMatch(prefix=""), route=others)
     connections = http_connection_manager_pb2.HttpConnectionManager(
         stat_prefix=name, route_config=route_pb2.RouteConfiguration(name=name, virtual_hosts=[host])
     )
@@ -85,6 +85,18 @@ def build_listener(spec: ServiceSpec) -> any_pb2.Any:
     found = listener_pb2.Listener(name=name)
     found.api_listener.api_listener.CopyFrom(_pack(connections))
     return _pack(found)
+
+
+def _build_route(spec: ServiceSpec, max_retries: int) -> route_components_pb2.RouteAction:
+    route = route_components_pb2.RouteAction(cluster=spec.name, hash_policy=_build_hash_policy(spec))
+    route.timeout.FromSeconds(0)  # The client's own deadline counts.
+    if max_retries:
+        retries = route.retry_policy
+        retries.retry_on = _RETRY_CONDITIONS
+        retries.num_retries.value = max_retries
+        retries.retry_back_off.base_interval.FromMilliseconds(round(_FIRST_RETRY_DELAY_S * 1000))
+        retries.retry_back_off.max_interval.FromMilliseconds(round(_MAX_RETRY_DELAY_S * 1000))
+    return route
 
 
 def _build_hash_policy(spec: ServiceSpec) -> list[route_components_pb2.RouteAction.HashPolicy]:

@@ -175,6 +175,8 @@ def init(  # noqa: PLR0913 - one for each option
         starter = add_pool(starter, directory, directory / file.name)
         address = f", at http://{join_address(starter.host, starter.gateway_port)}" if pool == "http" else ""
         click.echo(f"added {starter.agent} to {directory / file.name}{address}")
+        if models:
+            click.echo("note: on this port, a request gets 404 if no pool lists its model in `models`", err=True)
     else:
         _write(starter, file, directory / file.name)
     for warning in list_starter_warnings(starter):

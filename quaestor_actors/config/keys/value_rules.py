@@ -348,7 +348,7 @@ def _check_probe_path(text: str) -> str:
 
 
 def _check_free_path(text: str) -> str:
-    if re.search(r"[?#]|\*.", _check_url_path(text)):
+    if re.search(r"[?#]|\*.", _check_url_path(re.sub("^[A-Z]+ ", "", text))):
         raise _expected_text("a path without a query, which may have * only at its end", text)
     return text
 

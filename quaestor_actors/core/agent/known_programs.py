@@ -82,6 +82,8 @@ class ProgramNeeds:
     """By systemd's protocol, in every usual build."""
     stops_without_caller: bool = False
     """It ends its work on an HTTP request when the connection closes."""
+    turns_calls_away: bool = False
+    """It passes its health check while it loads, and has changed nothing when it then says 503 or 409 at once."""
     keeps_sessions: bool = False
     """Its clients must return to the same process, so it does not fit a pool."""
     foreground_remedy: str = ""
@@ -117,7 +119,7 @@ _NEEDS_BY_PROGRAM: Final = {
     ),
     "redis-server": ProgramNeeds(name="Redis", ends_own_workers=True, needs_own_address=True),
     "llama-server": ProgramNeeds(name="llama-server", stops_without_caller=True),
-    "cog.server.http": ProgramNeeds(name="Cog", stops_without_caller=True),
+    "cog.server.http": ProgramNeeds(name="Cog", turns_calls_away=True),
     "unoserver": ProgramNeeds(name="unoserver", ends_own_workers=True),
     "gradio": ProgramNeeds(name="Gradio", keeps_sessions=True),
     "streamlit": ProgramNeeds(name="Streamlit", keeps_sessions=True),

@@ -48,8 +48,8 @@ from quaestor_actors.core.member.state import (
     ENDING_STATES,
     LIVE_STATES,
     TERMINAL_STATES,
+    CheckRequested,
     DeadlinePassed,
-    DependantFailed,
     Member,
     MemberDone,
     MemberEvent,
@@ -381,7 +381,7 @@ def _on_dependencies(step: Transition, new: Dependencies) -> None:
     if not set(old.away).issubset(new.away):
         _retry(step, RetryRequested("tried again, because a dependency is back"))
     if new.is_suspected and not old.is_suspected:
-        step.dispatch(step.members, DependantFailed())
+        step.dispatch(step.members, CheckRequested())
 
 
 def _retry(step: Transition, event: RetryRequested) -> None:

@@ -27,6 +27,8 @@ class End(Enum):
     """The member has answered with an error that the caller has caused. That does not show that it can do the work."""
     UNREAD = auto()
     """The member has answered, but the caller had left."""
+    LATE = auto()
+    """The member has answered, but the caller's time was up."""
     FAILED = auto()
     """The member has answered with an error of its own."""
     REFUSED = auto()
@@ -60,6 +62,7 @@ _RESULTS = {
     End.ANSWERED: CallResult.ANSWERED,
     End.REJECTED: CallResult.ANSWERED,
     End.UNREAD: CallResult.CANCELLED,
+    End.LATE: CallResult.EXPIRED_RUNNING,
     End.FAILED: CallResult.FAILED,
     End.REFUSED: CallResult.REFUSED,
     End.CANCELLED: CallResult.CANCELLED,

@@ -144,8 +144,9 @@ class Client:
     def list_overdue(self, now: float) -> list[Call]:
         if now <= self._first_deadline:
             return []
-        self._first_deadline = min((each.deadline for each in self.calls.values()), default=math.inf)
-        return [each for each in self.calls.values() if now > each.ends_at]
+        mortal = [each for each in self.calls.values() if each.slot is None or each.slot.may_cancel]
+        self._first_deadline = min((each.deadline for each in mortal), default=math.inf)
+        return [each for each in mortal if now > each.ends_at]
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -250,6 +251,9 @@ class Slot:
     way_s: float = 0.0
     """The part of that which a far client needs at least."""
     wants_receipt: bool = False
+    may_cancel: bool = True
+    """Otherwise its client follows the call until the member is done, also beyond its deadline."""
+    has_caller: bool = True
     is_claimed: bool = False
     """The call ran before the pool knew of it. Its duration says little, because it may have waited at the member."""
     arrivals: tuple[int, ...] = ()

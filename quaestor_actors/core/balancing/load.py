@@ -50,6 +50,8 @@ class LoadReport:
     """The same for the services that share their capacity at this server, or 0 if it does not say."""
     oldest_request: tuple[str, float] | None = field(default=None, compare=False)
     """The method and the seconds of the request that has run longest, or None if the server does not say."""
+    misses_calls: bool = False
+    """Whether the server may work on requests that it does not count."""
 
     def __post_init__(self) -> None:
         if self.request_capacity < 0:
@@ -80,6 +82,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
     busy_s: float | None = None,
     load_id: int = 0,
     oldest_request: tuple[str, float] | None = None,
+    misses_calls: bool = False,
 ) -> LoadReport:
     """Build a report from a server's answer, and clamp each number to its range.
 
@@ -101,6 +104,7 @@ def parse_load_report(  # noqa: PLR0913 - the fields of the message
         busy_s=busy_s if busy_s is not None and 0.0 <= busy_s < math.inf else None,
         load_id=load_id,
         oldest_request=oldest_request if oldest_request and 0.0 <= oldest_request[1] < math.inf else None,
+        misses_calls=misses_calls,
     )
 
 

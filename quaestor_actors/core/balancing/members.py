@@ -2,12 +2,13 @@
 
 A call holds its slot until its client says that it has ended, so the pool needs no load reports. Where there are some,
 they add the calls that hold no slot: those that were given up, and those of *bypassers*, which do not use the queue.
+Where there are none, a call that was given up is *loose*. It takes room until its process has ended.
 """
 
 from __future__ import annotations
 
 import math
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from operator import attrgetter
 from typing import NamedTuple
@@ -26,7 +27,7 @@ from quaestor_actors.util.recently_used import RecentlyUsed
 KEEP_S = 3.0
 """How long a pool remembers a member that has left, and what a supervisor has said."""
 MAX_UNSEEN = 8
-"""The given-up slots that are kept at a member without load reports: the first, and the latest."""
+"""The given-up slots that are kept at a member that is only trusted to stop: the first, and the latest."""
 CRASH_SPAN_S = 0.2
 """Within so long, the pool has heard of all connections that one crash has broken."""
 SLOW_EXIT_S = 15.0
@@ -62,6 +63,8 @@ class Load:
     reported_calls: int = 0
     counts_calls: bool = False
     """Whether the process counts each call from its arrival to its end."""
+    shows_work: bool = False
+    """Whether its reports show the calls that were given up."""
     oldest: tuple[str, float] | None = None
     """The method and the seconds of its oldest call at the last report, if it tells them."""
     answers: int = 0
@@ -105,7 +108,7 @@ class Load:
         )
         self.reported_at, self.reported_calls, self.answers = now, calls, report.answered_requests
         self.counts_calls = rate is None and report.failed_requests is not None
-        self.oldest, self.polled_at = report.oldest_request, math.inf
+        self.oldest, self.polled_at, self.shows_work = report.oldest_request, math.inf, not report.misses_calls
         self._count_unheld(now)
 
     def _find_bypassers(self, arrivals: int, calls: int, now: float) -> None:
@@ -130,7 +133,7 @@ class Load:
         else:
             self._fewer_since = math.inf
         # A report does not say which calls run, so the latest are kept.
-        given_up = self.list_given_up()
+        given_up = self.list_given_up() if self.shows_work else []
         for slot in given_up[: max(0, len(given_up) - unheld)]:
             next(each for each in self.members if slot in each.given_up).move(slot, SlotEvent.MISSED, now)
         self.unheld = unheld
@@ -186,6 +189,9 @@ class Member:
     tried_since: float = math.inf
     tried_until: float = -math.inf
     """A trial compares its calls, so it gets its share of them however slow it is."""
+    is_doubted: bool = False
+    """It has said that it is unavailable, and its supervisor has yet to hear of that."""
+    doubted_at: float = -math.inf
 
     @property
     def host(self) -> str:
@@ -198,7 +204,16 @@ class Member:
 
     @property
     def taken(self) -> int:
-        return self.load.count_held() + self.load.unheld
+        return self.load.count_held() + self.load.unheld + len(self.loose)
+
+    @property
+    def may_cancel(self) -> bool:
+        """Whether the pool can tell when its work on a cancelled call has ended."""
+        return self.load.shows_work or self.siblings.cancels_on_disconnect
+
+    @property
+    def loose(self) -> Sequence[Slot]:
+        return () if self.may_cancel else self.given_up
 
     @property
     def has_reports(self) -> bool:
@@ -207,7 +222,7 @@ class Member:
     @property
     def is_reporting(self) -> bool:
         """Whether the reports still come that show the end of its given-up calls."""
-        return self.is_offered and self.has_reports
+        return self.is_offered and self.load.shows_work
 
     @property
     def is_failing(self) -> bool:
@@ -256,7 +271,7 @@ class Member:
         self._book(slot, -1)
         slot.state = state
         self._book(slot, 1)
-        if not self.has_reports and len(self.given_up) > MAX_UNSEEN:
+        if len(self.given_up) > MAX_UNSEEN and self.may_cancel and not self.load.shows_work:
             # The first stays, because it may be the call that the others are stuck behind.
             self.move(self.given_up[1], SlotEvent.MISSED, now)
 
@@ -273,7 +288,7 @@ class Member:
         elif slot.is_cut:
             # A process that dies may still accept a connection, and would take the next request with it.
             self.refuses_until = now + CRASH_SPAN_S
-        if not self.has_reports:
+        if self.may_cancel and not self.load.shows_work:
             # Nothing else shows that given-up calls have ended. The latest may have run beside this one.
             self.forget_given_up(now, kept=1)
 
@@ -289,7 +304,7 @@ class Member:
         (slots.append if change > 0 else slots.remove)(slot)
         if slot.state in HELD:
             slot.call.caller.held += change
-        elif self.has_reports:
+        elif self.load.shows_work:
             # The last report may be older than the call. Only the next one tells whether the member works on it.
             self.load.unheld = max(0, self.load.unheld + change)
 
@@ -297,8 +312,9 @@ class Member:
 class Members(dict[str, Member]):
     """Those of one pool, by their addresses."""
 
-    def __init__(self, neighbours: list[Members]) -> None:
+    def __init__(self, neighbours: list[Members], *, cancels_on_disconnect: bool) -> None:
         super().__init__()
+        self.cancels_on_disconnect = cancels_on_disconnect
         self.neighbours = neighbours
         """The members of all pools of the balancer, with these."""
         neighbours.append(self)
@@ -324,9 +340,11 @@ class Members(dict[str, Member]):
             if not member.is_offered:
                 # It may be another process.
                 member.used_at = now
-                if not member.has_reports:
+                if member.may_cancel and not member.load.shows_work:
                     member.forget_given_up(now)
             if member.offered_at == -math.inf or offer.incarnation != member.offer.incarnation:
+                if member.loose and member.offered_at > -math.inf:
+                    member.forget_given_up(now)
                 member.offered_at, member.proven, member.turned_away = now, set(), {}
                 member.streaks.clear()
                 new += 1

@@ -80,7 +80,7 @@ def list_calls(pool: Pool, now: float, is_wanted: Callable[[Call], bool] = bool)
 
 
 def _list_calls_at(member: Member, now: float, is_wanted: Callable[[Call], bool] = bool) -> Iterator[CallRecord]:
-    given_up = member.given_up if member.is_reporting else []
+    given_up = member.given_up if member.is_reporting else member.loose
     for state, slots in (CallState.RUNNING, member.held), (CallState.GIVEN_UP, given_up):
         yield from (make_record(each.call, state, member, now=now) for each in slots if is_wanted(each.call))
 

@@ -65,7 +65,7 @@ def make_record(
         is_background=call.is_background,
         kind=call.kinds[-1].name,
         is_bad_input=end is End.INVALID,
-        is_too_late=end is End.UNREAD and call.left_s < math.inf and not call.is_stored,
+        is_too_late=end is End.UNREAD and call.left_s < math.inf and call.may_leave,
         is_stored=call.is_stored,
     )
 
@@ -87,7 +87,7 @@ def judge_try(slot: Slot, member: Member, ended: EndedTry, kinds: Kinds, harm: H
             slot.call.input if is_new else object(), now
         )
     # The supervisor deals with a crash or an overrun, and the client with its connections.
-    if ended.end is End.FAILED or _is_timeout(slot, ended.end, now):
+    if ended.end in {End.FAILED, End.LATE} or _is_timeout(slot, ended.end, now):
         return ended._replace(evidence=_take_failure(slot.call, member, ended.end, fault, now))
     return ended
 

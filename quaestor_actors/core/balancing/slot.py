@@ -21,7 +21,7 @@ class SlotState(Enum):
     """The client owes a receipt."""
     RUNNING = auto()
     GIVEN_UP = auto()
-    """Nobody waits for the answer, but the member may still work. It takes room only if load reports show that."""
+    """No client follows the call, but the member may still work. `Member.taken` says when that takes room."""
     FREE = auto()
 
 
@@ -33,7 +33,7 @@ class SlotEvent(Enum):
     LEFT = auto()
     """The call was cancelled, has expired or has lost its connection, or its client is gone or silent."""
     MISSED = auto()
-    """The call is not at the member: its receipt is overdue, or the member's reports or later answers show that."""
+    """The call is not at the member: its receipt is overdue, reports show that, or the process has ended."""
 
 
 TRANSITIONS = {

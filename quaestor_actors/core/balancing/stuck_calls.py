@@ -101,8 +101,12 @@ def name_calls(slots: Sequence[Slot]) -> str:
     return names if len(calls) == len(slots) else f"{names} and {len(slots) - len(calls)} more"
 
 
-def has_callers(member: Member, limit_s: float | None, now: float) -> bool:
+def has_running(member: Member, limit_s: float | None, now: float) -> bool:
     return _has_time_left(member.held, limit_s, now)
+
+
+def has_callers(member: Member, limit_s: float | None, now: float) -> bool:
+    return _has_time_left([each for each in member.held if each.has_caller], limit_s, now)
 
 
 def may_finish_given_up(member: Member, limit_s: float | None, now: float) -> bool:

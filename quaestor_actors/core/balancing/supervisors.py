@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 
-from quaestor_actors.core.balancing import stuck_calls
+from quaestor_actors.core.balancing import loose_calls, stuck_calls
 from quaestor_actors.core.balancing.blame import judge_death
 from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.balancing.calls import Death
@@ -79,31 +79,48 @@ class Supervisors:
         judge = partial(judge_death, self._pool.harm, is_on_trial=question["is_on_trial"], now=now)
         held = {address: each.held for address, each in deaths.items()}
         held |= {address: stuck_calls.name_calls(each.slots) for address, each in verdicts.items()}
+        doubted = [each for each in serving if each.is_doubted]
+        for member in doubted:
+            member.is_doubted = False
+        # One with room left serves on until it is its turn.
+        spoiled = self._spoiled | self._explain_loose(serving, now)
+        blocked = self._explain_loose((each for each in serving if len(each.loose) >= each.slots), now)
         return PoolAnswer(
             wanted=wanted,
             idle_s={each.address: 0.0 if each.taken else now - each.used_at for each in serving},
             overruns={address: each.reason for address, each in verdicts.items() if each.reason},
             next_overrun_s=min((each.next_s for each in verdicts.values()), default=ASK_INTERVAL_S),
             taken=tuple(address for address, each in slots.items() if each is Slots.TAKEN),
+            awaited=tuple(each.address for each in closed if stuck_calls.has_callers(each, limit_s, now)),
             given_up=tuple(address for address, each in slots.items() if each is Slots.GIVEN_UP),
             stuck=tuple(address for address, each in slots.items() if each is Slots.STUCK),
             answered_s={each.address: now - each.answered_at for each in serving},
             held={address: each for address, each in held.items() if each},
             blames={address: judge(each).value for address, each in deaths.items()},
-            spoiled={each.address: self._spoiled[each.address] for each in serving if each.address in self._spoiled},
+            spoiled={at: spoiled[at] for at in question["serving"] if at in spoiled and at not in blocked},
+            blocked=blocked,
+            doubted=tuple(each.address for each in doubted),
         )
 
     def tick(self, now: float) -> bool:
         """Return whether the supervisors should ask at once."""
-        has_spoiled = now >= self._checked_at + ASK_INTERVAL_S and self._find_spoiled(now)
+        has_news, self._pool.has_doubts = self._pool.has_doubts, False
+        if now >= self._checked_at + ASK_INTERVAL_S:
+            for member in self._pool.members.values():
+                loose_calls.expire(member, self._pool.longest_s, now)
+            has_news |= self._find_spoiled(now) or bool(self._explain_loose(self._pool.members.values(), now))
         if not self._supplies:
-            return has_spoiled
+            return has_news
         if any(now >= each.heard_at + KEEP_S for each in self._supplies.values()):
             self._update_pool(now)
         if self._pool.waiting and self._supplies and not any(each.is_offered for each in self._pool.members.values()):
             self._refuse_hopeless(now)
         before, self._announced = self._announced, self._plan_starts(now)
-        return has_spoiled or not self._announced <= before
+        return has_news or not self._announced <= before
+
+    def _explain_loose(self, members: Iterable[Member], now: float) -> dict[str, str]:
+        reasons = {each.address: loose_calls.explain_replacement(each, self._pool.longest_s, now) for each in members}
+        return {address: reason for address, reason in reasons.items() if reason}
 
     def _find_spoiled(self, now: float) -> bool:
         self._checked_at, before, self._spoiled = now, self._spoiled, {}
@@ -170,7 +187,7 @@ class Supervisors:
         member.kept_until = now + KEEP_S
         if not member.is_closed:
             return Slots.FREE
-        if stuck_calls.has_callers(member, limit_s, now):
+        if stuck_calls.has_running(member, limit_s, now):
             return Slots.TAKEN
         if limit_s:
             self._tell_callers(member, stuck_calls.blame(member, member.held, limit_s))

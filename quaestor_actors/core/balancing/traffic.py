@@ -34,7 +34,7 @@ from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.util.data_classes import dataclass
 
 DEFAULT_CAPACITY = 4
-"""If neither the member nor its service names one."""
+"""If neither the member nor its service names one. With a queue it is 1, because a server may not be thread-safe."""
 SLOW_START_STEPS = 10
 """Each step causes an update for all clients."""
 WITNESS_S = 5.0
@@ -329,7 +329,7 @@ class TrafficTracker:
             return LoadReport(request_capacity=DEFAULT_CAPACITY, current_requests=0)
         return member.report or LoadReport(
             known_load_rate=None if member.orca_load is None else member.orca_load.utilization,
-            request_capacity=service.spec.request_capacity or DEFAULT_CAPACITY,
+            request_capacity=service.spec.request_capacity or (1 if service.spec.has_queue else DEFAULT_CAPACITY),
             current_requests=service.running_calls[location],
         )
 

@@ -173,6 +173,7 @@ FIELD_LABELS: Final[Mapping[tuple[type, str], _Label | None]] = {
     **{(GatewaySpec, name): None for name in ("service", "scope", "path_prefix")},
     (GatewaySpec, "max_call_s"): _Label("maxCallSeconds"),
     (GatewaySpec, "max_waiting_calls"): _Label("maxWaitingCalls"),
+    (GatewaySpec, "cancels_on_disconnect"): _Label("cancelOnDisconnect"),
     (GatewaySpec, "probe_paths"): _Label("probePath"),
     (GatewaySpec, "loading_s"): _Label("seconds of retryWhenNotReady"),
     (GatewaySpec, "balancer"): _Label("balancer"),

@@ -1,6 +1,7 @@
 """Tracks the agents that a change has removed or abandoned, but whose processes may still run.
 
 - A removed job may finish its current run.
+- The queue of a removed service must outlast its members, because it says when their calls have ended.
 - A renamed agent must not start under its new name while a process under its old name still uses the same data.
 - A one-off step may finish after its change is over, so all agents that it depends on have to stay.
 """
@@ -16,7 +17,7 @@ from quaestor_actors.core.changes.order import build_graph, with_dependencies
 from quaestor_actors.core.changes.progress import ChangeProgress
 from quaestor_actors.core.changes.verdict import ChangeStepKind
 from quaestor_actors.core.shared_agents import list_unshared_agents
-from quaestor_actors.core.spec import AgentSpec, ClusterSpec
+from quaestor_actors.core.spec import AgentSpec, ClusterSpec, ServiceSpec
 from quaestor_actors.core.tree.cluster_agents import ClusterAgents
 from quaestor_actors.util.data_classes import dataclass
 
@@ -30,6 +31,34 @@ class RemovedAgents:
 
     def with_jobs(self, spec: ClusterSpec) -> ClusterSpec:
         return replace(spec, agents=(*spec.agents, *self.jobs)) if self.jobs else spec
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemovedQueues:
+    services: tuple[ServiceSpec, ...] = ()
+    agents: frozenset[str] = frozenset()
+    """The removed agents that may serve them."""
+
+    def add_to(self, spec: ClusterSpec) -> ClusterSpec:
+        if not self.services or spec.balancer is None:
+            return spec
+        services = sorted((*spec.balancer.services, *self.services), key=lambda each: each.name)
+        return replace(spec, balancer=replace(spec.balancer, services=tuple(services)))
+
+
+def keep_queues(kept: RemovedQueues, before: ClusterSpec, after: ClusterSpec) -> RemovedQueues:
+    """`before` and `after` are what the cluster runs, without what is kept."""
+    if before.balancer is None or after.balancer is None:
+        return RemovedQueues()
+    names = {each.name for each in after.balancer.services}
+    services = [
+        each for each in (*kept.services, *before.balancer.services) if each.has_queue and each.name not in names
+    ]
+    if not services:
+        return RemovedQueues()
+    serving = {each.agent_type for each in before.agents if each.service_names}
+    removed = (kept.agents | serving) - index_agents(after.agents).keys()
+    return RemovedQueues(services=tuple(services), agents=frozenset(removed)) if removed else RemovedQueues()
 
 
 def update(

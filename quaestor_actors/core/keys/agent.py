@@ -447,7 +447,7 @@ class AgentKeys(SectionKeys):
         "how long quaestor [waits for a member's running calls](supervision.md#running-calls) before it sends the "
         "stop signal. Without a queue or load reports, quaestor waits only if you set this key",
         details="A member with `serviceNames`, but without a queue or load reports, then gets all of that time",
-        default_text="10, or `maxCallSeconds` plus 2 if that is more",
+        default_text="10, or `maxCallSeconds` plus 2 if that is more; with a queue, no limit while a caller waits",
         fills={StopSpec: "drain_s"},
         only_for=AgentKind.SERVICE,
     )

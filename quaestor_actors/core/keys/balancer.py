@@ -124,20 +124,20 @@ class GatewayKeys(SectionKeys):
     )
     free_paths: ConfigKey[tuple[FreePath, ...]] = ConfigKey(
         (),
-        "the paths whose requests [take no slot](http.md#requests-that-take-no-slot), such as `/v1/models`",
-        details="A path that ends with `*` stands for all paths with that beginning",
+        "the paths whose GET and HEAD [take no slot](http.md#requests-that-take-no-slot), such as `/v1/models`",
+        details="For another method, write `POST /tokenize`. A path that ends with `*` stands for all paths with that "
+        "beginning",
         fills={GatewaySpec: "free_paths"},
     )
     cancel_on_disconnect: ConfigKey[bool] = ConfigKey(
         False,
-        "if true, the gateway tells the member [when a client disconnects](http.md#when-a-client-disconnects)",
-        details="Set it only for a server that then stops its work",
-        fills={GatewaySpec: "cancels_on_disconnect"},
+        "the same as the service's `cancelOnDisconnect`",
     )
     retry_when_not_ready: ConfigKey[bool] = ConfigKey(
         False,
         "if true, the gateway [repeats a request](http.md#members-that-are-not-ready) that a member has turned away "
-        "because it still loads, or has only just finished a call",
+        "at once, because it still loads, or has only just finished a call",
+        details="Set it only for a server that has then changed nothing",
     )
     is_async: ConfigKey[bool] = ConfigKey(
         False,
@@ -181,6 +181,12 @@ class BalancingKeys(SectionKeys):
         details="It is from 1 to 100,000. Background calls do not count",
         fills={ServiceSpec: "max_waiting_calls"},
     )
+    cancel_on_disconnect: ConfigKey[bool] = ConfigKey(
+        False,
+        "if true, a member is told [when a caller leaves](queue.md#when-a-caller-leaves), and then gets its next call",
+        details="Set it only for a server that then stops its work",
+        fills={ServiceSpec: "cancels_on_disconnect"},
+    )
     bad_input_seconds: ConfigKey[Seconds] = ConfigKey(
         600,
         "for how long the queue [refuses a request](bad-inputs.md) that has crashed or hung two processes",
@@ -220,13 +226,14 @@ class BalancingKeys(SectionKeys):
     request_capacity: ConfigKey[Capacity | None] = ConfigKey(
         None,
         "the number of calls that a member can work on at once, for members that do not report their capacity. "
-        "Without this key, quaestor assumes 4",
+        "Without this key, quaestor assumes 1 with a queue, and 4 without",
         details="`DiscoverTopServices` offers members without load reports only if this key is set",
         fills={ServiceSpec: "request_capacity"},
     )
     xds_retries: ConfigKey[XdsRetries] = ConfigKey(
-        4,
-        "the largest number of retries that an xDS client makes for one call, from 0 to 4",
+        0,
+        "above 0, it declares all calls of xDS clients idempotent, and allows each so many [retries](xds.md#retries), "
+        "up to 4",
         fills={ServiceSpec: "xds_retries"},
     )
 

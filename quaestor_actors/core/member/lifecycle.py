@@ -33,17 +33,18 @@ from quaestor_actors.core.member.state import (
     LOW_MEMORY_LIMIT,
     CallOverran,
     CallsTimed,
+    CheckRequested,
     CompletedOnOtherHost,
     CpuWaitMeasured,
     DeadlinePassed,
     DeathJudged,
-    DependantFailed,
     DeregisterMember,
     DrainRequested,
     Effect,
     EndOrphans,
     FailedRunAwaited,
     ForeignProcessFound,
+    FoundBlocked,
     FoundSpoiled,
     Health,
     HealthChecksMissed,
@@ -177,13 +178,15 @@ class _Transition:
             case UndrainRequested():
                 self.undrain(event.reason)
             case SlotsChecked():
-                self.on_slots(event.slots)
+                self.on_slots(event.slots, has_callers=event.has_callers)
             case CallsTimed():
                 self.on_calls(event)
             case CallOverran():
                 self.on_overrun(event.reason)
             case FoundSpoiled():
                 self.make_due(event.reason)
+            case FoundBlocked():
+                self.replace(ReplaceRequested(event.reason))
             case DeathJudged():
                 self.on_blame(event.blame)
             case ProcessBecameIdle():
@@ -204,8 +207,10 @@ class _Transition:
                 self.end(event.reason, is_normal=True)
             case FailedRunAwaited():
                 self.repeat_failed_run()
-            case DependantFailed():
-                if member.state in HEALTHY_STATES:
+            case CheckRequested():
+                # A check that is begun anew again and again would never time out.
+                if member.state in HEALTHY_STATES and rules.has_health_check and not member.check_pending:
+                    member.check_pending = True
                     self.recheck()
             case RulesChanged():
                 self.on_new_rules()
@@ -717,8 +722,10 @@ class _Transition:
         if not self.rules.has_queue:
             self.emit(WatchIdle)
 
-    def on_slots(self, slots: Slots) -> None:
+    def on_slots(self, slots: Slots, *, has_callers: bool = False) -> None:
         member = self.member
+        if member.state is MemberState.DRAINING:
+            self.time_drain(has_callers=has_callers or (slots is Slots.UNKNOWN and member.deadline is None))
         if not member.awaits_calls or slots is member.slots:
             return
         member.slots = slots
@@ -729,6 +736,15 @@ class _Transition:
             self.terminate()
         elif slots is not Slots.TAKEN:
             self.emit(WatchIdle)
+
+    def time_drain(self, *, has_callers: bool) -> None:
+        """Only a time that the user has set cuts a caller off. An unhealthy process may never answer, though."""
+        member = self.member
+        is_limited = self.rules.waits_without_load_report or member.is_resting or member.is_ending_unhealthy
+        if has_callers and not is_limited:
+            member.deadline = None
+        elif member.deadline is None:
+            member.deadline = self.now + self.rules.drain_s
 
     def terminate(self) -> None:
         member, limit_s = self.member, self.rules.shutdown_deadline_s

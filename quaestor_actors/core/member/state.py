@@ -41,7 +41,7 @@ class Slots(StrEnum):
     """What the queues say about the calls of a process that gets no further ones."""
 
     TAKEN = "taken"
-    """A caller waits for one, or the queues have not been asked yet."""
+    """A client follows one, or the queues have not been asked yet."""
     FREE = "free"
     GIVEN_UP = "given up"
     """No caller waits, but the process may still work on a call whose caller has left."""
@@ -167,7 +167,7 @@ class Member:
     check_pending: bool = False
     """Another health check was asked for, and has no result yet."""
     deadline: float | None = None
-    """When `DeadlinePassed` is due. Every state that waits for time has one."""
+    """When `DeadlinePassed` is due. Every state that waits for time has one. A drain has none while callers wait."""
     recycle_at: float | None = None
     due: str | None = None
     """Why the process is to be replaced by one with the same settings."""
@@ -315,8 +315,8 @@ class FailedRunAwaited:
 
 
 @dataclass(frozen=True, slots=True)
-class DependantFailed:
-    """The member is checked at once. Otherwise an outage between two checks would count against its dependants."""
+class CheckRequested:
+    """The member is checked at once. An outage between two checks would fail its dependants, or its calls."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -436,6 +436,15 @@ class ProcessBecameIdle:
 class SlotsChecked:
     incarnation: int
     slots: Slots
+    has_callers: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class FoundBlocked:
+    """The process may still work on calls that nobody follows, and has no room for others."""
+
+    incarnation: int
+    reason: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -499,7 +508,7 @@ AgentNews = (
     StartAdmitted
     | RestRequested
     | FailedRunAwaited
-    | DependantFailed
+    | CheckRequested
     | RulesChanged
     | HealthChecksMissed
     | DeadlinePassed
@@ -514,6 +523,7 @@ Measurement = (
     | CallsTimed
     | CallOverran
     | FoundSpoiled
+    | FoundBlocked
     | CpuWaitMeasured
     | MemoryMeasured
 )

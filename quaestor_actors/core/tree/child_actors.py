@@ -375,6 +375,9 @@ class _Transition:
             if child.state is ActorState.BACKING_OFF:
                 self.create(child, f"{child.reason}; restarted")
                 self.store(child)
+            elif child.state is ActorState.STOPPING and child.spec.name in event.awaiting_callers:
+                child.deadline = self.now + child.spec.stop_deadline_s
+                late.append(child)
             else:
                 self.kill_unless_busy(child, event)
                 late.append(child)
@@ -719,6 +722,8 @@ class ActorDeadlinePassed:
     """By actor. An overdue one that is missing here is killed."""
     supervisor_busy_s: float = 0.0
     """How long the supervisor's own process has run or waited for a CPU since its start."""
+    awaiting_callers: frozenset[str] = frozenset()
+    """The overdue actors with a member that may not stop yet, because a caller waits for it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

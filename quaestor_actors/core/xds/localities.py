@@ -22,6 +22,9 @@ from quaestor_actors.core.spec import ServiceSpec
 from quaestor_actors.core.xds.user_agents import ClientDialect
 from quaestor_actors.util.data_classes import dataclass
 
+MAX_RETRIES = 4
+"""gRPC allows no more."""
+
 _BASE_WEIGHT = 100
 """The integer xDS weight of the member with the lowest weight, to which all others are scaled.
 
@@ -120,14 +123,14 @@ class Locality:
 
 
 def limit_retries(service: XdsService) -> int:
-    """Return how often clients may repeat a call now. xDS has no budget for retries, so the balancer keeps one.
+    """Return how often clients may repeat an idempotent call now. xDS has no budget, so the balancer keeps one.
 
     gRPC repeats a call whether or not it was sent. One that crashes its server must not reach more than two, and calls
     that fail everywhere must not multiply. Further tries only give the last member's successor time to come.
     """
     if service.is_failing:
         return 0
-    return min(service.spec.xds_retries, 1) if len(service.members) > 1 else service.spec.xds_retries
+    return 1 if len(service.members) > 1 else MAX_RETRIES
 
 
 def choose_policy(service: XdsService, dialect: ClientDialect) -> XdsPolicy:

@@ -21,7 +21,7 @@ class Changes:
     def __init__(self, desired: ClusterSpec, change: ConfigurationChange | None, removed: Sequence[AgentSpec]) -> None:
         """The members of the `removed` agents may still run from before the root's start."""
         self.progress: ChangeProgress | None = None
-        self._leaving = leaving.RemovedAgents()
+        self._leaving, self._queues = leaving.RemovedAgents(), leaving.RemovedQueues()
         self.late_steps: leaving.LateSteps = {}
         """The one-off steps of earlier changes that still run."""
         self._take(desired, change, removed)
@@ -40,14 +40,16 @@ class Changes:
 
     @property
     def running_spec(self) -> ClusterSpec:
-        with_jobs = self._leaving.with_jobs(self._interim)
+        with_jobs = self._leaving.with_jobs(self._queues.add_to(self._interim))
         return leaving.with_late_steps(with_jobs, self.late_steps)
 
     def set_desired(self, desired: ClusterSpec, change: ConfigurationChange | None, cluster: ClusterAgents) -> None:
         if (before := self.progress) is not None and (change is None or change.number != before.change.number):
             unfinished = leaving.find_late_steps(before, self.desired, cluster)
             self.late_steps = {**self.late_steps, **unfinished}
-        self._take(desired, change, self.desired.agents, self._interim.agents)
+        running = self._interim
+        self._take(desired, change, self.desired.agents, running.agents)
+        self._queues = leaving.keep_queues(self._queues, running, self._interim)
 
     def _take(self, desired: ClusterSpec, change: ConfigurationChange | None, *previous: Sequence[AgentSpec]) -> None:
         self.desired = desired
@@ -82,12 +84,16 @@ class Changes:
         return self.progress.step_title
 
     def forget_finished_runs(self, cluster: ClusterAgents, members: Mapping[str, MemberView]) -> bool:
-        """Forget the removed jobs and the late steps whose last runs have ended, and return whether any have."""
+        """Forget the removed jobs and queues and the late steps whose work has ended, and return whether any has."""
+        queues = self._queues
+        running = (MemberName.parse(name).agent for name, member in members.items() if member.pid is not None)
+        if queues.agents and queues.agents.isdisjoint(running):
+            self._queues = leaving.RemovedQueues()
         jobs = {job.agent_type for job in self._leaving.jobs if _has_finished(job.agent_type, cluster, members)}
         if jobs:
             self._leaving = leaving.forget_jobs(self._leaving, jobs)
         before, self.late_steps = self.late_steps, leaving.forget_steps(self.late_steps, cluster)
-        return bool(jobs) or len(before) != len(self.late_steps)
+        return bool(jobs) or len(before) != len(self.late_steps) or queues != self._queues
 
     def update_holds(
         self, cluster: ClusterAgents, supervised: Iterable[str], members: Mapping[str, MemberView]

@@ -135,6 +135,7 @@ class RootSupervisor(RootContext):
             on_change=self.note_change,
             on_removed=self._forget,
             on_all_stopped=self._on_all_stopped,
+            awaits_callers=self._awaits_callers,
         )
         self.plans.set_spec(self.apply_grant(self.plans.spec))
         self.cluster = create_cluster_agents(self.changes.running_spec)
@@ -352,6 +353,11 @@ class RootSupervisor(RootContext):
         if self.floating:
             self.floating.send_job_history(agent)
         self._commands.resend(name)
+
+    def _awaits_callers(self, name: str) -> bool:
+        """A cluster that stops has its own limit."""
+        members = self.members.of_agent(parse_supervisor_name(name)).values()
+        return not self.children.state.is_stopping and any(each.is_awaited for each in members)
 
     def _forget(self, name: str) -> None:
         if (agent := parse_supervisor_name(name)) != name:

@@ -68,6 +68,8 @@ def describe_next_step(  # noqa: C901, PLR0911 - a table
             return f"restarted {due}, unless it serves by then"
         case MemberState.DEGRADED:
             return f"checked again {due}; replaced if it reaches `failureThreshold`"
+        case MemberState.DRAINING if member.is_awaited:
+            return "gets its stop signal when its callers have their answers"
         case MemberState.DRAINING:
             return f"gets its stop signal {due}, or earlier if it is idle"
         case MemberState.STOPPING:

@@ -24,6 +24,7 @@ _YAML_KEYWORDS = frozenset({"true", "false", "yes", "no", "on", "off", "null", "
 
 _FREE_PATHS = "/health", "/ping", "/metrics", "/v1/models", "/openapi.json", "/favicon.ico"
 
+_RETRY_WHEN_NOT_READY = "    retryWhenNotReady: true  # this server turns requests away while it loads"
 _NOTIFY_PROBE = "    probe: notify  # the program itself reports when it is ready"
 _STARTUP_WAIT = "    startupWaitSeconds: 30  # a new member must serve within this time, also on a busy machine"
 _CHECK_TIMING = (
@@ -264,10 +265,12 @@ def _render_pool_balancer(starter: InitialConfig) -> list[str]:
 
 def render_pool_service(starter: InitialConfig) -> list[str]:
     """Return the lines of the pool's entry in `services`."""
+    stops = starter.needs is not None and starter.needs.stops_without_caller
     return [
         f"{_format_scalar(starter.services[0])}:",
         "  queue: true  # each call waits for the first free member",
         "  requestCapacity: 1  # how many calls one member gets at once",
+        f"  {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops its work when its caller leaves",
         "  # order: shortestFirst  # short calls pass long ones, as far as their path or size tells them apart",
         "  # maxWaitingCalls: 1000  # further calls of one client are refused",
         "  # badInputSeconds: 600  # for so long, a request that has cost two processes is refused",
@@ -276,7 +279,6 @@ def render_pool_service(starter: InitialConfig) -> list[str]:
 
 
 def _render_gateway(starter: InitialConfig) -> list[str]:
-    stops = starter.needs is not None and starter.needs.stops_without_caller
     return [
         f"  # {POOL_LIMIT}",
         "  gateway:  # for HTTP clients",
@@ -285,9 +287,8 @@ def _render_gateway(starter: InitialConfig) -> list[str]:
         if starter.host == GATEWAY_HOST
         else f"    host: {_format_scalar(starter.host)}  # as for the other services of this port",
         *_render_route(starter),
-        f"    freePaths: [{', '.join(_FREE_PATHS)}]  # they take no slot",
-        "    retryWhenNotReady: true  # a request that a loading member turns away is sent again, even a POST",
-        f"    {'' if stops else '# '}cancelOnDisconnect: true  # if the server stops when its client leaves",
+        f"    freePaths: [{', '.join(_FREE_PATHS)}]  # a GET of these takes no slot",
+        *([_RETRY_WHEN_NOT_READY] if starter.needs is not None and starter.needs.turns_calls_away else []),
         "    # maxWaitSeconds: 300  # a request that has waited so long for a member gets status 504",
         "    # async: true  # a client may submit a request with `Prefer: respond-async`, and poll for its response",
         "    # callerHeader: X-User  # tells the clients of one address apart",

@@ -340,11 +340,16 @@ def _find_on_host(tree: TreeView, still_open: Collection[str], now: float, host:
         for member in members
         if member.agent in concerned
         and member.member not in still_open
-        and member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE}
+        and (member.has_previous_process or member.state not in {*UP_STATES, *STOPPED_STATES, UNKNOWN_MEMBER_STATE})
     ]
     ordered = sorted(
         [*there, *others],
-        key=lambda one: (one.is_resting, one.state == MemberState.SERVING, one.member not in still_open),
+        key=lambda one: (
+            one.is_resting,
+            one.state == MemberState.SERVING,
+            not (one.has_previous_process or one.is_awaited),
+            one.member not in still_open,
+        ),
     )
     known = {member.member for member in members}
     missing = [
@@ -360,14 +365,13 @@ def _find_on_host(tree: TreeView, still_open: Collection[str], now: float, host:
 
 
 def _describe(member: MemberView, agent: AgentView | None, now: float, host: str = "") -> WaitBlocker:
+    name = append_host_to_member_name(member.member, host)
     is_content = member.state in UP_STATES and not member.awaits_idle
+    if is_content and member.has_previous_process:
+        next_step = "it counts as replaced when that has ended"
+        return WaitBlocker(name=name, state=member.display_state, reason=member.beside, next_step=next_step)
     next_step = "" if agent is None or is_content else describe_next_step(member, agent, now, host=host)
-    return WaitBlocker(
-        name=append_host_to_member_name(member.member, host),
-        state=member.display_state,
-        reason=member.reason,
-        next_step=next_step,
-    )
+    return WaitBlocker(name=name, state=member.display_state, reason=member.reason, next_step=next_step)
 
 
 def find_shutdown_blockers(

@@ -25,8 +25,9 @@ from quaestor_actors.rpc.process_admin_pb2 import CancelRequest, CancelResponse
 from quaestor_actors.util.server_errors import OVERLOAD_REFUSAL, SHUTDOWN_REFUSAL
 from quaestor_actors.worker import shared_port, stacks
 from quaestor_actors.worker.aio.counting import Continuation, CountRequests, get_call_task, pass_gate
+from quaestor_actors.worker.aio.shielding import shielded_tasks
 from quaestor_actors.worker.cancellation import CancellableRequests
-from quaestor_actors.worker.counting import CountedMethods, Handler, find_uncounted_gate, refuse_call
+from quaestor_actors.worker.counting import CountedMethods, Handler, refuse_call, take_sole_gate
 from quaestor_actors.worker.load import ServiceLoad
 from quaestor_actors.worker.reporter import (
     KEEP_ALIVE_S,
@@ -46,6 +47,7 @@ from quaestor_actors.worker.server import (
     RESPONSE_FLUSH_DELAY_S,
     WHOLE_SERVER,
     add_reflection,
+    choose_grace_s,
     fork_guard,
     unmute_grpc,
 )
@@ -79,7 +81,7 @@ class WorkerServer:
         host_name: str = "localhost",
         loads: Mapping[str, ServiceLoad],
         scope: str = "",
-        grace_s: float = 10.0,
+        grace_s: float | None = None,
         reflected: tuple[str, ...] = (),
         interceptors: Sequence[grpc.aio.ServerInterceptor] = (),
         cancellable: CancellableRequests | None = None,
@@ -102,7 +104,7 @@ class WorkerServer:
         self._health_names = (WHOLE_SERVER, *loads)
         self._loads = tuple(loads.values())
         self._reporter = LoadReporter(dict(loads), scope=scope)
-        self._grace_s = grace_s
+        self._grace_s = choose_grace_s(grace_s)
         self._reflected = reflected
         self._cancellable = cancellable
         self._stopped = asyncio.Event()
@@ -144,7 +146,7 @@ class WorkerServer:
         loop.add_signal_handler(signal.SIGTERM, self._start_draining)
         fork_guard.arm()
         unmute_grpc()
-        stacks.log_tasks_on_request(self._admission.running)
+        stacks.log_tasks_on_request(self._admission.running, shielded_tasks)
         await self.grpc_server.start()
 
     def _add_builtin_services(self) -> None:
@@ -249,14 +251,14 @@ class _Admission(grpc.aio.ServerInterceptor):
         self.is_open = True
         self._limit = math.inf if limit is None else limit
         self._counters = counters
-        self._uncounted = {} if counters else dict(loads)
+        self._gate = None if counters else take_sole_gate(loads)
         self.running: set[asyncio.Task[Any]] = set()
         self._methods = CountedMethods(None)
 
     async def wait_until_finished(self, timeout_s: float) -> bool:
         """Wait until all requests are done and their responses sent, and return False on timeout."""
-        if self.running:
-            await asyncio.wait(self.running, timeout=timeout_s)
+        if tasks := self.running | shielded_tasks:
+            await asyncio.wait(tasks, timeout=timeout_s)
         return not self.running
 
     async def intercept_service(self, continuation: Continuation, details: grpc.HandlerCallDetails) -> Handler | None:
@@ -268,7 +270,7 @@ class _Admission(grpc.aio.ServerInterceptor):
             task = get_call_task()
             self.running.add(task)
             task.add_done_callback(self.running.discard)
-            if self._uncounted and (gate := find_uncounted_gate(self._uncounted, details)) is not None:
+            if (gate := self._gate) is not None and gate.queued_services:
                 handler = await continuation(details)
                 return None if handler is None else await pass_gate(handler, gate, details.method)
         return await continuation(details)

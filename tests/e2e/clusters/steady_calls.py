@@ -59,7 +59,9 @@ def configure(cluster: Cluster, *, version: str = "1", store_port: int | None = 
     )
     balancer = cluster.directory / "quaestor.loadbalancer.config.yml"
     if not balancer.exists() or "xds" not in balancer.read_text():
-        ports = f"port: {cluster.balancer_port}, xds: {{port: {free_port()}}}"
+        ports = (
+            f"port: {cluster.balancer_port}, xds: {{port: {free_port()}}}, services: {{{SERVICE}: {{xdsRetries: 4}}}}"
+        )
         balancer.write_text(f"loadBalancerConfig: {{hostName: 127.0.0.1, frontends: {frontends}, {ports}}}")
 
 

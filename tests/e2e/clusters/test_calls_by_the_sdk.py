@@ -25,7 +25,7 @@ TIMEOUT_S = 30.0
 
 
 @contextmanager
-def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[list[grpc.RpcError]]:
+def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch, **keys: Any) -> Iterator[list[grpc.RpcError]]:
     """Call without pause until the block ends, and yield the failures."""
     # A busy machine makes few calls a second.
     monkeypatch.setattr(choice, "MAX_ASKING_CALLS_PER_S", 5)
@@ -33,7 +33,7 @@ def short_calls(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> Iterator[l
     is_over = threading.Event()
     with (
         Balancers([f"127.0.0.1:{cluster.balancer_port}"], timeout_s=TIMEOUT_S) as balancers,
-        balanced_channel(SERVICE, balancers) as channel,
+        balanced_channel(SERVICE, balancers, **keys) as channel,
         ThreadPoolExecutor(THREADS) as threads,
     ):
         method: Any = channel.unary_unary(f"/{SERVICE}/Call")
@@ -76,7 +76,7 @@ def test__members_restart_while_no_balancer_answers__no_call_is_lost(
 def test__members_are_killed_and_scaled__no_call_is_lost(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     configure(cluster)
     cluster.launch()
-    with short_calls(cluster, monkeypatch) as failures:
+    with short_calls(cluster, monkeypatch, idempotent=True) as failures:
         os.kill(cluster.member(f"{SERVICE}/1")["pid"], signal.SIGKILL)
         for count in ("6", "1"):
             assert cluster.run("scale", SERVICE, count).returncode == 0
@@ -98,8 +98,7 @@ def test__change_and_rolling_restart__no_call_is_lost(cluster: Cluster, monkeypa
 def test__queue__loses_no_call__and_is_shown_by_status(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
     configure(cluster)
     file = cluster.directory / "quaestor.loadbalancer.config.yml"
-    queue = f"services: {{{SERVICE}: {{queue: true}}}}, xds:"
-    file.write_text(file.read_text().replace("xds:", queue))
+    file.write_text(file.read_text().replace("xdsRetries: 4", "queue: true"))
     cluster.launch()
     with short_calls(cluster, monkeypatch) as failures:
         os.kill(cluster.actor_pid("balancer"), signal.SIGKILL)

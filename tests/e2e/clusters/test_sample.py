@@ -114,7 +114,7 @@ def test__member_is_killed_under_calls__none_is_lost__and_its_replacement_gets_c
 
     with (
         Balancers([BALANCER]) as balancers,
-        balanced_channel("Worker", balancers) as channel,
+        balanced_channel("Worker", balancers, idempotent=True) as channel,
         ThreadPoolExecutor(1) as thread,
     ):
         calling = thread.submit(call_without_pause, HealthStub(channel))

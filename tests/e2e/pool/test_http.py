@@ -12,6 +12,7 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager
 
+import psutil
 import pytest
 import yaml
 from testbed.cluster import QUAESTOR, ROOT, Cluster
@@ -26,7 +27,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 port, release = sys.argv[1:]
 class Handler(BaseHTTPRequestHandler):
     def do_GET(self, status=200):
-        self.send_response(status)
+        self.send_response(503 if os.path.exists(f"unready {os.getpid()}") else status)
         self.end_headers()
         self.wfile.write(f"{release} {os.getpid()}".encode())
     def do_POST(self):
@@ -71,7 +72,7 @@ def configure(cluster, release, *, limit=100, **keys):
         **keys,
     }
     gateway = {"port": cluster.gateway_port, "maxWaitSeconds": limit}
-    service = {"queue": True, "requestCapacity": 1, "maxWaitingCalls": limit, "gateway": gateway}
+    service = {"queue": True, "maxWaitingCalls": limit, "gateway": gateway}
     configuration = {
         "clusterConfig": {"name": "pool", "applyChanges": "manual"},
         "agents": {"W": worker, "LoadBalancer": {}},
@@ -165,6 +166,51 @@ def test__deploy__costs_no_request__and_a_release_that_answers_500_is_rolled_bac
         failed = cluster.run("apply", "--yes")
     assert (failed.returncode, set(answers)) == (1, {(200, "second"), (500, "bad")}), failed.stdout + failed.stderr
     assert {call(cluster)[1].split()[0] for _ in range(4)} == {"second"}
+
+
+@pytest.mark.long
+def test__replacements__wait_for_a_long_call__and_say_how_to_cut_it_off(cluster):
+    configure(cluster, "a", maxShutdownTimeSeconds=7)
+    launch(cluster)
+    assert all(psutil.Process(each).environ()["QUAESTOR_SHUTDOWN_SECONDS"] == "7" for each in list_pids(cluster))
+    with ThreadPoolExecutor(3) as threads:
+        calls = [threads.submit(call, cluster, seconds) for seconds in (12, 1000)]
+        wait_until(lambda: "2 of 2 slots in use" in cluster.run("status").stdout, what="both calls")
+        restart = threads.submit(cluster.run, "restart", "W", "--rolling")
+        assert calls[0].result()[0] == 200
+        (pid,) = wait_until(lambda: _find_awaited(cluster, but=calls[0].result()[1].split()[1]), what="the advice")
+        os.kill(int(pid), signal.SIGTERM)
+        assert (calls[1].result()[0], restart.result().returncode) == (502, 0)
+    assert re.search("waiting for W/1.*a caller still waits, and `kill [0-9]+`", restart.result().stderr)
+
+
+@pytest.mark.long
+def test__removed_service__finishes_its_running_call__and_then_loses_its_queue(cluster):
+    configure(cluster, "a")
+    launch(cluster)
+    file = cluster.directory / "quaestor.cluster.config.yml"
+    configuration = json.loads(file.read_text())
+    del configuration["agents"]["W"], configuration["loadBalancerConfig"]["services"]
+    with ThreadPoolExecutor(1) as threads:
+        running = threads.submit(call, cluster, 8)
+        wait_until(lambda: "1 of 2 slots in use" in cluster.run("status").stdout, what="the call")
+        file.write_text(json.dumps(configuration))
+        assert (cluster.run("apply", "--yes").returncode, running.result()[0]) == (0, 200)
+    wait_until(lambda: not cluster.status().get("queues"), what="the end of the queue")
+
+
+def _find_awaited(cluster, *, but):
+    return set(re.findall("`kill ([0-9]+)`", json.dumps(cluster.status()))) - {but}
+
+
+@pytest.mark.long
+def test__503__reaches_its_caller__and_has_the_member_checked_at_once(cluster):
+    configure(cluster, "a", processCount=1, probeIntervalSeconds=1000, failureThreshold="never")
+    launch(cluster)
+    (pid,) = list_pids(cluster)
+    (cluster.directory / f"unready {pid}").touch()
+    assert call(cluster)[0] == 503
+    cluster.wait_for_member("W/1", "degraded")
 
 
 @pytest.mark.long

@@ -35,7 +35,7 @@ server.wait()
 CLIENT = """
 import sys, grpc
 from quaestor_actors.client import Balancers, balanced_channel
-channel = balanced_channel("W", Balancers([sys.argv[1]]), max_tries=int(sys.argv[2]))
+channel = balanced_channel("W", Balancers([sys.argv[1]]), max_tries=int(sys.argv[2]), idempotent=True)
 for line in sys.stdin:
     try:
         print(channel.unary_unary("/W/Do")(line.strip().encode(), timeout=60).decode(), flush=True)

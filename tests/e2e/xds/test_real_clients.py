@@ -22,7 +22,7 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.adapters.connections.tls import load_server_certificate
 from quaestor_actors.core.location import ClientTls, Registration
-from quaestor_actors.core.spec import BalancerSpec, XdsSpec
+from quaestor_actors.core.spec import BalancerSpec, ServiceSpec, XdsSpec
 
 OF_SAMPLE_WORKER = 0
 """It answers with the time at which its load has changed, which is never."""
@@ -112,6 +112,7 @@ def test__balancer_that_restarts__costs_no_call_and_is_followed_again(service: S
 
 @pytest.mark.long
 def test__killed_server__costs_no_call(service: Service, caller: Caller) -> None:
+    service.settings["services"] = (ServiceSpec(name="Worker", xds_retries=4),)
     with run_worker() as worker, closing(service.balancer()) as balancer:
         balancer.register(*service.registrations, registration(worker.port))
         caller.wait_for(*service.ports, OF_SAMPLE_WORKER)

@@ -13,7 +13,7 @@ readline
     const [request, ms] = line.split(' ');
     if (request === 'block') Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, Number(ms));
     else {
-      const options = { timeoutMs: Number(ms), background: request === 'background' };
+      const options = { timeoutMs: Number(ms), background: request === 'background', idempotent: request === 'idempotent' };
       pool.call('method', request, options).then(console.log, (error) => console.log(error.message));
     }
   })

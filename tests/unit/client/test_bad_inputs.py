@@ -148,7 +148,7 @@ def test__one_kill__refuses_nothing(count):
 def test__members_that_are_killed_one_after_the_other__refuse_no_call_that_was_repeated_meanwhile(calls):
     with story(4) as pool:
         inputs = [b"%d" % number for number in range(calls)]
-        first = [each for data in inputs for each in pool.call(0, 1, 5, data=data)]
+        first = [each for data in inputs for each in pool.call(0, 1, 5, data=data, is_idempotent=True)]
         for _ in range(4):
             pool.world.run(0.2)
             pool.supervisor.crash(max(pool.world.members, key=lambda each: len(each.running)), "SIGKILL")

@@ -18,6 +18,8 @@ from testbed.waiting import wait_until
 from quaestor_actors.client import NoLocationError
 from quaestor_actors.client.aio import Balancers, balanced_channel
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 10.0
 
 Story = Callable[[Callable[..., grpc.aio.Channel]], Awaitable[None]]
@@ -32,7 +34,7 @@ def run(addresses: list[str], story: Story) -> None:
             channels = []
 
             def open_channel(**arguments: Any) -> grpc.aio.Channel:
-                channels.append(balanced_channel("Worker", balancers, **arguments))
+                channels.append(balanced_channel("Worker", balancers, idempotent=True, **arguments))
                 return channels[-1]
 
             await story(open_channel)
@@ -96,7 +98,6 @@ def test__written_streams__are_routed_too(make_field: Any) -> None:
     run(field.addresses, story)
 
 
-@pytest.mark.long
 def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(make_field: Any) -> None:
     field = make_field(workers=0, balancers=2)
     workers = field.start_samples(3)
@@ -126,7 +127,6 @@ def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(ma
     run(field.addresses, story)
 
 
-@pytest.mark.long
 def test__worker_that_refuses__another_is_asked(make_field: Any) -> None:
     field = make_field(workers=2)
     refusing, willing = field.workers
@@ -144,7 +144,6 @@ def test__worker_that_refuses__another_is_asked(make_field: Any) -> None:
     run(field.addresses, story)
 
 
-@pytest.mark.long
 def test__location_that_failed__the_next_calls_avoid_it(make_field: Any) -> None:
     field = make_field(workers=2)
     refusing, willing = field.workers
@@ -161,7 +160,6 @@ def test__location_that_failed__the_next_calls_avoid_it(make_field: Any) -> None
     run(field.addresses, story)
 
 
-@pytest.mark.long
 def test__tries__are_limited_and_only_for_calls_that_allow_them(make_field: Any) -> None:
     field = make_field(workers=2)
     for worker in field.workers:
@@ -189,7 +187,6 @@ def test__tries__are_limited_and_only_for_calls_that_allow_them(make_field: Any)
     run(field.addresses, story)
 
 
-@pytest.mark.long
 def test__another_status_than_unavailable__is_the_answer(make_field: Any) -> None:
     field = make_field(workers=2)
 
@@ -204,7 +201,6 @@ def test__another_status_than_unavailable__is_the_answer(make_field: Any) -> Non
     assert sum(len(worker.requests) for worker in field.workers) == 2
 
 
-@pytest.mark.long
 def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: Any) -> None:
     async def story(open_channel: Any) -> None:
         channel = open_channel()
@@ -218,7 +214,6 @@ def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: An
     run(make_field(workers=0).addresses, story)
 
 
-@pytest.mark.long
 def test__deadline__covers_all_tries_and_the_discovery(make_field: Any) -> None:
     field = make_field(workers=1)
 
@@ -233,7 +228,6 @@ def test__deadline__covers_all_tries_and_the_discovery(make_field: Any) -> None:
     assert len(field.workers[0].requests) == 1
 
 
-@pytest.mark.long
 def test__stick__one_location_until_it_fails(make_field: Any) -> None:
     field = make_field(workers=2)
 
@@ -249,7 +243,6 @@ def test__stick__one_location_until_it_fails(make_field: Any) -> None:
     run(field.addresses, story)
 
 
-@pytest.mark.long
 def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_field: Any) -> None:
     field = make_field(workers=0)
     port = free_port()

@@ -20,6 +20,8 @@ from testbed.waiting import wait_until
 
 from quaestor_actors.client import Balancers, NoLocationError, balanced_channel, routing
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 10.0
 
 Open = Callable[..., grpc.Channel]
@@ -32,7 +34,7 @@ def open_channel() -> Iterator[Open]:
 
         def run(addresses: list[str], **arguments: Any) -> grpc.Channel:
             balancers = stack.enter_context(Balancers(addresses, timeout_s=DEADLINE_S))
-            return stack.enter_context(balanced_channel("Worker", balancers, **arguments))
+            return stack.enter_context(balanced_channel("Worker", balancers, idempotent=True, **arguments))
 
         yield run
 
@@ -45,7 +47,6 @@ def ports_of_connections(channel: Any) -> set[int]:
     return {location.port for location in connections_of(channel)._active}
 
 
-@pytest.mark.long
 def test__proxy_in_the_environment__is_ignored(
     make_field: Any, open_channel: Open, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -81,7 +82,6 @@ def test__each_kind_of_call__is_spread_and_answered(make_field: Any, open_channe
     assert ports_of_connections(channel) == ports
 
 
-@pytest.mark.long
 def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(
     make_field: Any, open_channel: Open
 ) -> None:
@@ -123,7 +123,6 @@ def test__generated_stubs_and_processes_killed_by_sigkill__the_client_goes_on(
     assert len(list(answers)) == 1
 
 
-@pytest.mark.long
 def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=2)
     refusing, willing = field.workers
@@ -147,7 +146,6 @@ def test__worker_that_refuses__another_is_asked_and_the_connection_closed(make_f
     assert connections_of(channel)._retired == []
 
 
-@pytest.mark.long
 def test__every_worker_refuses__tries_are_limited(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=2)
     for worker in field.workers:
@@ -203,7 +201,6 @@ def test__worker_stops_between_messages__the_stream_ends_there(make_field: Any, 
     assert sum(b"hold" in one.requests for one in field.workers) == 0
 
 
-@pytest.mark.long
 def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=0)
     port = free_port()
@@ -219,7 +216,6 @@ def test__only_worker_comes_back_on_its_port__the_next_call_reaches_it(make_fiel
     assert successor.requests == [b"b"]
 
 
-@pytest.mark.long
 def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: Any, open_channel: Open) -> None:
     channel = open_channel(make_field(workers=0).addresses)
     with pytest.raises(NoLocationError):
@@ -229,7 +225,6 @@ def test__no_location_offers_the_service__failed_call_of_its_kind(make_field: An
     assert caught.value.code() is grpc.StatusCode.UNAVAILABLE
 
 
-@pytest.mark.long
 def test__connection_that_has_gone_silent__costs_one_call_and_is_replaced(make_field: Any, open_channel: Open) -> None:
     """After a host's return, TCP may retry an old connection only half a minute later."""
     field = make_field(workers=1)
@@ -247,7 +242,6 @@ def test__connection_that_has_gone_silent__costs_one_call_and_is_replaced(make_f
         assert unary(b"c", timeout=DEADLINE_S) == field.workers[0].answer("c")
 
 
-@pytest.mark.long
 def test__deadline__covers_all_tries_and_the_discovery(make_field: Any, open_channel: Open) -> None:
     field = make_field(workers=1)
     unary = open_channel(field.addresses).unary_unary("/Echo/UnaryUnary")

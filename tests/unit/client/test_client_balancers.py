@@ -29,6 +29,8 @@ from quaestor_actors.rpc.service_discovery_pb2_grpc import (
     add_ServiceDiscoveryGrpcServicer_to_server,
 )
 
+pytestmark = pytest.mark.long
+
 # The default of one second is short on a busy machine. Only tests of timeouts use less.
 PATIENCE_S = 20.0
 
@@ -134,7 +136,6 @@ def test__locations_to_avoid__only_if_there_are_no_others(make_field: Any, open_
     assert balancers.pick("Worker", avoid={one, two}) in {one, two}
 
 
-@pytest.mark.long
 def test__balancer_killed__the_other_answers_and_later_its_successor(make_field: Any, open_balancers: Any) -> None:
     field = make_field(workers=1)
     port = free_port()
@@ -164,7 +165,6 @@ def test__proxy_in_the_environment__is_ignored(
     assert open_balancers(field.addresses).pick("Worker").port == worker.port
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("end", ["kill", "hang"])
 def test__name_of_the_only_balancer_moves__followed_within_seconds(
     make_field: Any, open_balancers: Any, end: str
@@ -187,7 +187,6 @@ def answers(balancers: Any) -> bool:
         return False
 
 
-@pytest.mark.long
 def test__balancer_hangs__costs_one_timeout_and_is_paused(
     make_field: Any, open_balancers: Any, hung_address: str
 ) -> None:
@@ -198,7 +197,6 @@ def test__balancer_hangs__costs_one_timeout_and_is_paused(
     assert answered(field) == [4]
 
 
-@pytest.mark.long
 def test__no_balancer_answers__error_names_each_with_its_reason(open_balancers: Any, hung_address: str) -> None:
     gone_address = f"127.0.0.1:{free_port()}"
     balancers = open_balancers([gone_address, hung_address], timeout_s=1)
@@ -221,7 +219,6 @@ def test__caller_s_timeout_passes__has_its_own_error(open_balancers: Any, hung_a
         balancers.discover("Worker", timeout_s=0.0)
 
 
-@pytest.mark.long
 def test__invalid_request__is_refused_and_pauses_no_balancer(make_field: Any, open_balancers: Any) -> None:
     field = make_field(workers=1, balancers=2)
     balancers = open_balancers(field.addresses)

@@ -38,7 +38,10 @@ class Recording(
 def test__interceptor__sees_each_call_once_whatever_its_tries(make_field):
     field, recording = make_field(workers=2), Recording()
     field.workers[0].refuses = True
-    with client.Balancers(field.addresses) as balancers, client.balanced_channel("Worker", balancers) as balanced:
+    with (
+        client.Balancers(field.addresses) as balancers,
+        client.balanced_channel("Worker", balancers, idempotent=True) as balanced,
+    ):
         channel = grpc.intercept_channel(balanced, recording)
         while not field.workers[0].requests:
             assert len(list(channel.unary_stream("/Echo/UnaryStream")(b"a", timeout=DEADLINE_S))) == 2

@@ -17,6 +17,8 @@ from testbed.waiting import wait_until
 from quaestor_actors import client
 from quaestor_actors.client import choice
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 20.0
 
 
@@ -61,7 +63,6 @@ def test__call_of_another_process_on_this_host__counts_as_load(make_field, conne
 
 
 @pytest.mark.parametrize("is_stock", [True, False], ids=["stock", "load reports"])
-@pytest.mark.long
 def test__member_that_fails__is_ejected_for_all_clients_and_comes_back(make_field, connect, is_stock):
     field = make_field(workers=3, is_stock=is_stock)
     broken = field.workers[0]
@@ -172,8 +173,7 @@ def test__find_xds__names_a_target_for_a_plain_channel(make_field):
         assert balancers.has_lost(target)
 
 
-@pytest.mark.long
-def test__xds__repeats_a_call_once__and_not_at_all_while_every_member_fails(make_field):
+def test__xds__repeats_a_declared_call_once__and_no_other__and_not_at_all_while_every_member_fails(make_field):
     field = make_field(workers=3, balancers=0, is_stock=True)
     field.start_balancer(xds=free_port())
     for worker in field.workers:
@@ -184,14 +184,14 @@ def test__xds__repeats_a_call_once__and_not_at_all_while_every_member_fails(make
         target.name, options=[*(dict(target.options) | {"grpc.enable_retries": 1}).items()]
     ) as channel:
 
-        def count_tries():
+        def count_tries(*metadata):
             request = b"%d" % next(numbers)
             with pytest.raises(grpc.RpcError, match="broken"):
-                channel.unary_unary("/Echo/UnaryUnary")(request, timeout=DEADLINE_S)
+                channel.unary_unary("/Echo/UnaryUnary")(request, timeout=DEADLINE_S, metadata=metadata)
             return sum(worker.requests.count(request) for worker in field.workers)
 
-        assert count_tries() == 2
-        wait_until(lambda: count_tries() == 1, what="a call that is not repeated")
+        assert (count_tries(client.IDEMPOTENT), count_tries()) == (2, 1)
+        wait_until(lambda: count_tries(client.IDEMPOTENT) == 1, what="a call that is not repeated")
 
 
 def test__find_xds__older_balancer_or_one_with_tls__has_none():

@@ -16,6 +16,8 @@ from quaestor_actors.client.rotation import BalancerRotation
 from quaestor_actors.client.survey import Survey
 from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
 
+pytestmark = pytest.mark.long
+
 
 @pytest.mark.parametrize("end", ["kill", "hang"])
 def test__no_balancer_answers__calls_use_the_last_locations(make_field, connect, end):
@@ -29,7 +31,6 @@ def test__no_balancer_answers__calls_use_the_last_locations(make_field, connect,
     assert {channel.call(timeout=4) for _ in range(4)} == {field.workers[0].port}
 
 
-@pytest.mark.long
 def test__channel_at_rest__has_no_thread_and_still_knows_the_last_locations(make_field, connect, monkeypatch):
     monkeypatch.setattr(service_watch, "IDLE_TIMEOUT_S", 0.1)
     field = make_field(workers=1)
@@ -68,7 +69,6 @@ def test__followed_balancer_ends__another_one_tells_of_new_locations(make_field,
     wait_until(lambda: channel.call() == new.port, what="a call at the new location")
 
 
-@pytest.mark.long
 def test__wait_for_ready__waits_for_a_balancer_and_then_for_a_location(make_field, connect):
     field, port = make_field(workers=0, balancers=0), free_port()
     channel = connect([f"127.0.0.1:{port}"], max_tries=1)
@@ -87,7 +87,6 @@ def test__wait_for_ready__waits_for_a_balancer_and_then_for_a_location(make_fiel
     assert waiting.result() == worker.answer("a")
 
 
-@pytest.mark.long
 def test__wait_for_ready__tries_without_a_connection_do_not_count(make_field, connect):
     field, port = make_field(workers=0), free_port()
     worker = field.start_worker(port)
@@ -109,7 +108,6 @@ def test__wait_for_ready__tries_without_a_connection_do_not_count(make_field, co
     assert successor.requests.count(b"once") == 1
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
 @pytest.mark.parametrize("has_queue", [True, False])
 def test__balancer_that_is_cut_off__is_left_for_one_that_offers_more(make_field, connect, has_queue):
@@ -121,7 +119,6 @@ def test__balancer_that_is_cut_off__is_left_for_one_that_offers_more(make_field,
     wait_until(lambda: ports.add(channel.call()) or len(ports) == 3, what="a call at each worker")
 
 
-@pytest.mark.long
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
 def test__balancer_that_is_removed_while_it_is_cut_off__is_forgotten(make_field, connect):
     field = make_field(workers=3, balancers=2, is_stock=True)

@@ -32,11 +32,16 @@ DEADLINE_S = 20.0
 
 @pytest.fixture
 def make_pool(make_field):
-    return lambda **counts: make_field(is_stock=True, has_queue=True, request_capacity=1, **counts)
+    return lambda **counts: make_field(is_stock=True, has_queue=True, **counts)
 
 
 def count_requests(field):
     return sum(len(worker.requests) for worker in field.workers)
+
+
+def presume_gates(channel):
+    for member in channel.channel.router.watch.picker.members:
+        member.has_gate = True
 
 
 def fill(field, channel):
@@ -172,23 +177,21 @@ def test__clients_meet_at_one_balancer__and_follow_with_their_slots_and_places_w
 
 
 @pytest.mark.long
-def test__no_balancer_answers__calls_take_free_members__and_return_to_the_queue(make_pool, connect, monkeypatch):
+def test__no_balancer_answers__calls_wait_for_it__because_a_member_may_have_unknown_calls(make_pool, connect):
     field = make_pool(workers=2)
     channel, port = connect(field.addresses), field.balancers[0].port
-    monkeypatch.setattr(ticket, "PATIENCE_S", DEADLINE_S)
     held = fill(field, channel)
     waiting = channel.start(b"a", timeout=None)
     expect_waiting(field.balancers[0], 1)
     field.balancers.pop().kill()
     free = field.workers[1]
     free.held.set_result(None)
-    assert (waiting.result(), channel.call()) == (free.answer("a"), free.port)
-    field.stop_worker(free)
-    balancer = field.start_balancer(port=port, service={"has_queue": True, "request_capacity": 1})
-    waiting = channel.start(b"b", timeout=None)
-    expect_waiting(balancer, 1)
+    with pytest.raises(QueueError, match="no member was known to be free"):
+        channel.call(timeout=1)
+    field.start_balancer(port=port, service={"has_queue": True, "request_capacity": 1})
+    assert waiting.result(DEADLINE_S) == free.answer("a")
     field.workers[0].held.set_result(None)
-    assert all(each.result() for each in (*held, waiting))
+    assert all(each.result() for each in held)
 
 
 @pytest.mark.long
@@ -215,19 +218,14 @@ def test__balancers_of_a_cluster__send_all_clients_to_the_first(make_pool, conne
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("is_turned_off", [False, True])
-def test__balancer_stays_away_or_has_no_queue_any_more__calls_go_to_full_members(
-    make_pool, connect, monkeypatch, is_turned_off
-):
-    monkeypatch.setattr(ticket, "PATIENCE_S", 1e6 if is_turned_off else 0.1)
+def test__full_member__gets_a_call_when_the_queue_is_turned_off(make_pool, connect):
     field = make_pool(workers=1)
     channel, port = connect(field.addresses), field.balancers[0].port
-    _held = fill(field, channel if is_turned_off else connect(field.addresses))
+    _held = fill(field, channel)
     waiting = channel.start(b"a", timeout=1e6)
     expect_waiting(field.balancers[0], 1)
     field.balancers.pop().kill()
-    if is_turned_off:
-        field.start_balancer(port=port)
+    field.start_balancer(port=port)
     assert waiting.result(DEADLINE_S) == field.workers[0].answer("a")
 
 
@@ -251,7 +249,7 @@ def test__asyncio_stream_that_its_caller_drops__frees_its_slot(make_pool, kind):
 
 @pytest.mark.parametrize("is_complete", [False, True])
 def test__asyncio_upload_that_its_caller_drops__frees_its_slot__unless_all_is_written(make_pool, is_complete):
-    field = make_pool(workers=1)
+    field = make_pool(workers=1, cancels_on_disconnect=True)
     (worker,) = field.workers
 
     async def call():
@@ -300,7 +298,7 @@ asyncio.run(main())
 @pytest.mark.parametrize("connect", ["sync"], indirect=True)
 @pytest.mark.parametrize("number", [signal.SIGKILL, signal.SIGSTOP, None], ids=["dies", "stops", "blocks its loop"])
 def test__slot_of_a_client_that_dies_or_hangs__returns(make_pool, connect, number):
-    field = make_pool(workers=1)
+    field = make_pool(workers=1, cancels_on_disconnect=True)
     with subprocess.Popen([sys.executable, "-c", HOLDING_CLIENT, *field.addresses], stdin=subprocess.PIPE) as other:
         try:
             wait_until(lambda: count_requests(field), what="the other client's call")
@@ -393,6 +391,7 @@ def test__balancer_is_late__a_client_keeps_its_backlog_to_itself(make_pool, conn
     channel = connect(field.addresses, timeout_s=1)
     wait_until(channel.try_call, what="a first answer")
     field.balancers[0].hang()
+    presume_gates(channel)
     _held = [channel.start(b"hold") for _ in range(10)]
     wait_until(lambda: all(b"hold" in each.requests for each in field.workers), what="a call at each worker")
     with pytest.raises(QueueError, match="no balancer has answered"):
@@ -481,6 +480,7 @@ def test__member_that_starts_while_no_balancer_answers__learns_of_its_queue_befo
     field.offer()
     channel.call(timeout=None)
     field.balancers.pop().kill()
+    presume_gates(channel)
     field.stop_worker(first)
     handler = grpc.unary_unary_rpc_method_handler(lambda *_: b"%d" % len(get_gate(load)._running))
     server = grpc.server(ThreadPoolExecutor(2), interceptors=[CountRequests(load)])

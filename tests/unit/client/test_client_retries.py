@@ -13,20 +13,21 @@ from quaestor_actors.client import ServiceLocation
 from quaestor_actors.client.connections import Connection
 from quaestor_actors.client.retries import MAX_FREE_REPEATS, CallTries, RetryBudget
 from quaestor_actors.client.status import read_status
-from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_TRAILER, SHUTDOWN_REFUSAL
+from quaestor_actors.util.server_errors import DEADLINE_REFUSAL, REFUSAL_KEY, SHUTDOWN_REFUSAL
 
 BROKEN = StatusCode.UNAVAILABLE, "in words of a later version", State.IDLE
 UNREACHABLE = StatusCode.UNAVAILABLE, "failed to connect to all addresses; last error: refused", State.TRANSIENT_FAILURE
 ANSWERED = StatusCode.UNAVAILABLE, "the database is away"
 
 
-def read(code, details, state=State.READY, *, trailers=(REFUSAL_TRAILER,)):
+def read(code, details, state=State.READY, *, trailers=((REFUSAL_KEY, "grpc-python/1 quaestor/a:1"),)):
     channel = SimpleNamespace(check_connectivity_state=lambda _: state.value[0])
-    return read_status(AioRpcError(code, Metadata(), Metadata(*trailers), details), Connection(None, channel), None)
+    connection = Connection(ServiceLocation("S", "a", 1), channel)
+    return read_status(AioRpcError(code, Metadata(), Metadata(*trailers), details), connection, None)
 
 
-def count_tries(status, *, budget=None, max_tries=3, members=100, is_queued=False, **ending):
-    tries = CallTries(budget or RetryBudget(), max_tries=max_tries, timeout_s=None)
+def count_tries(status, *, budget=None, max_tries=3, members=100, is_queued=False, is_idempotent=True, **ending):
+    tries = CallTries(budget or RetryBudget(), max_tries=max_tries, timeout_s=None, is_idempotent=is_idempotent)
     tries.is_queued = is_queued
     for count in range(1, 100):
         if not tries.should_retry(read(*status, **ending), ServiceLocation("S", "a", count % members)):
@@ -37,7 +38,7 @@ def count_tries(status, *, budget=None, max_tries=3, members=100, is_queued=Fals
 @pytest.mark.parametrize("status", [UNREACHABLE, SHUTDOWN_REFUSAL])
 def test__call_that_no_server_has_begun__is_repeated_once_at_each_member_for_free(status):
     assert count_tries(status, max_tries=1, members=4) == 5
-    assert count_tries(status, max_tries=1) == MAX_FREE_REPEATS + 1
+    assert count_tries(status, max_tries=1, is_idempotent=None) == MAX_FREE_REPEATS + 1
 
 
 @pytest.mark.parametrize(
@@ -53,6 +54,7 @@ def test__call_that_no_server_has_begun__is_repeated_once_at_each_member_for_fre
 )
 def test__sent_call__has_few_tries__and_one_if_it_may_not_run_twice(status, tries):
     assert (count_tries(status), count_tries(status, max_tries=1)) == (tries, 1)
+    assert count_tries(status, is_idempotent=None) == 1
 
 
 @pytest.mark.parametrize("is_queued", [False, True])
@@ -61,6 +63,11 @@ def test__sent_call__has_few_tries__and_one_if_it_may_not_run_twice(status, trie
 )
 def test__status_that_a_server_may_have_passed_on__costs_a_try(status, is_queued):
     assert [count_tries(status, max_tries=each, is_queued=is_queued, trailers=()) for each in (1, 3)] == [1, 3]
+
+
+@pytest.mark.parametrize("agent", ["1", "quaestor/a:12", "quaestor/b:1"])
+def test__refusal_that_names_another_member__was_passed_on__so_the_call_has_begun(agent):
+    assert count_tries(SHUTDOWN_REFUSAL, is_idempotent=None, trailers=[(REFUSAL_KEY, agent)]) == 1
 
 
 def test__refusals_in_a_queue__are_free_at_the_same_member__but_bounded():

@@ -109,3 +109,15 @@ def test__balancer_without_the_list_of_etcd__lets_a_call_wait_for_a_member_that_
                 wait_until(lambda: running.balancer.ask_pools(question)[0].wanted, what="the wish for a member")
             finally:
                 balancers.close()
+
+
+def test__request_that_times_out_in_the_block__leaves_the_slot_taken__until_the_member_has_a_new_process(pool):
+    with pool.balancers.slot("Worker"):
+        pass
+    with pytest.raises(OSError, match="timed out"), pool.balancers.slot("Worker") as address:
+        urlopen(f"http://{address}/hold", timeout=0.1)
+    with pytest.raises(QueueError), pool.balancers.slot("Worker", timeout=0.3):
+        pytest.fail("the member still works")
+    pool.replace_blocked()
+    with pool.balancers.slot("Worker", timeout=PATIENCE_S):
+        pool.expect_results(answered=1, expired_running=1, expired_waiting=1)

@@ -97,7 +97,7 @@ def test__each_try__continues_the_trace(make_field: Any, traces: Traces) -> None
         for method in (channel.unary_unary("/Echo/UnaryUnary"), channel.unary_stream("/Echo/UnaryStream")):
             with traces.tracer.start_as_current_span("root") as root:
                 while not field.workers[0].traces:
-                    list(method(b"a", timeout=DEADLINE_S))
+                    list(method(b"a", timeout=DEADLINE_S, metadata=[client.IDEMPOTENT]))
             seen = {trace.split("-")[1] for worker in field.workers for trace in worker.traces}
             assert seen == {traces.number_of(root)}
             for worker in field.workers:

@@ -60,7 +60,7 @@ def open_channel() -> Iterator[Open]:
             servers = [stack.enter_context(Server(answer)) for answer in answers]
             balancer = stack.enter_context(serving(HereBalancer(*(server.port for server in servers))))
             balancers = stack.enter_context(Balancers([balancer], timeout_s=TIMEOUT_S))
-            return stack.enter_context(balanced_channel("Worker", balancers, **arguments))
+            return stack.enter_context(balanced_channel("Worker", balancers, idempotent=True, **arguments))
 
         yield begin
 
@@ -111,7 +111,7 @@ def test__only_location_ends_before_its_successor_is_known__the_second_try_waits
         balancers = stack.enter_context(
             Balancers([stack.enter_context(serving(Replacing(former.port, successor.port)))])
         )
-        channel = stack.enter_context(balanced_channel("Worker", balancers, max_tries=2))
+        channel = stack.enter_context(balanced_channel("Worker", balancers, max_tries=2, idempotent=True))
         assert channel.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S) == b"hello"
 
 
@@ -222,7 +222,10 @@ def test__request_that_ends_its_server__ends_at_most_two() -> None:
             stack.callback(server.kill)
         address = stack.enter_context(serving(HereBalancer(*(int(each.stdout.readline()) for each in servers))))
         balancers = stack.enter_context(Balancers([address], timeout_s=TIMEOUT_S))
-        with balanced_channel("Worker", balancers) as channel, pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+        with (
+            balanced_channel("Worker", balancers, idempotent=True) as channel,
+            pytest.raises(grpc.RpcError, match="UNAVAILABLE"),
+        ):
             channel.unary_unary("/Test/One")(b"", timeout=TIMEOUT_S)
         for server in servers:
             server.terminate()

@@ -150,7 +150,7 @@ def test__long_call_and_long_wait__keep_their_slot_and_place__and_count_as_answe
 @pytest.mark.parametrize(
     ("code", "result"), [("INVALID_ARGUMENT", "answered"), ("INTERNAL", "failed"), ("CANCELLED", "cancelled")]
 )
-def test__error__frees_the_slot__and_counts_by_its_code(pool, start, code, result):
+def test__error__frees_the_slot_unless_the_member_may_work_on__and_counts_by_its_code(pool, start, code, result):
     pool.replies.put(grpc.StatusCode[code])
     assert start("bad").wait(PATIENCE_S) == 1
-    pool.expect(held=0, **{result: 1})
+    pool.expect(held=int(result == "cancelled"), **{result: 1})

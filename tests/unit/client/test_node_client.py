@@ -158,3 +158,21 @@ def test__queue_moves__the_client_follows__and_needs_the_first_balancer_no_more(
     field.move_queue(1)
     wait_until(lambda: second.count_callers("via") == 0 < second.waiting, what="a stream without a relay")
     assert worker.requests == [b"hold"]
+
+
+def test__timeout__ends_the_call_for_its_caller__and_the_slot_stays_taken(make_field, start_node):
+    field = make_field(workers=1, is_stock=True, **QUEUE)
+    (worker,), node = field.workers, start_node(field.addresses)
+    node.call()
+    assert "Deadline exceeded" in node.call("hold", 500)
+    assert "no member was free" in node.call("early", 500)
+    worker.held.set_result(None)
+    assert (node.call(), worker.requests) == (f"{worker.port}:a", [b"a", b"hold", b"a"])
+
+
+@pytest.mark.parametrize(("request_text", "runs"), [("order", 1), ("idempotent", 2)])
+def test__call_that_a_server_has_begun__is_repeated_only_if_declared(make_field, start_node, request_text, runs):
+    field = make_field(workers=1, is_stock=True, **QUEUE)
+    field.workers[0].refuses = True
+    assert "refused" in start_node(field.addresses).call(request_text)
+    assert len(field.workers[0].requests) == runs

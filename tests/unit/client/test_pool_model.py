@@ -12,7 +12,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from support.profiles import examples, story_counts
-from support.simple_pool import MAX_TRIES, POLL, WAY_S, WORK, Call, Request, World
+from support.simple_pool import POLL, WAY_S, WORK, Call, Request, World
 from support.spans import Spans
 
 from quaestor_actors.client.retries import REDISCOVERY_DELAY_S
@@ -20,7 +20,6 @@ from quaestor_actors.client.routing import CONNECT_PATIENCE_S
 from quaestor_actors.core.balancing.calls import MAX_YIELD_S
 from quaestor_actors.core.balancing.ejection import FAILURE_MEMORY_S, MAX_EJECTION_S, MIN_FAILURES_TO_EJECT, MIN_STREAK
 from quaestor_actors.core.balancing.shortest_first import DELAY_FACTOR
-from quaestor_actors.core.balancing.timing import CLIENT_SILENCE_S
 from quaestor_actors.core.spec import CallOrder, ServiceSpec
 
 HAND_OVER_S = 10 * WAY_S
@@ -51,6 +50,7 @@ _CALLS = _NUMBERS, _NUMBERS, st.integers(1, 8), st.sampled_from([0.3, 0.02, 1, 4
 _CALLERS = st.sampled_from(["first", "second", ""])
 STEPS = {
     "call": st.tuples(*_CALLS),
+    "idempotent": st.tuples(*_CALLS),
     "request": st.tuples(*_CALLS, _CALLERS),
     "bad_request": st.tuples(*_CALLS, _CALLERS),
     "leave": st.tuples(*_CALLS, _CALLERS, st.sampled_from([0.03, 0.5])),
@@ -110,6 +110,7 @@ class Story:
         while not self.is_quiet():
             assert self.world.now < end, f"calls do not end: {[each for each in self.world.calls if not each.ends]}"
             self.world.run(1, self.check_idle)
+        self.world.run(HAND_OVER_S)
 
     def is_quiet(self):
         world = self.world
@@ -118,6 +119,7 @@ class Story:
             world.now > calm_at
             and all(each.ends for each in world.calls)
             and not any(each.present for each in world.members)
+            and not any(each.tries.attempt for each in world.calls)
         )
 
     # Steps
@@ -134,6 +136,9 @@ class Story:
 
         for _ in range(count):
             client.loop.call_soon_threadsafe(make)
+
+    def idempotent(self, *arguments):
+        self.call(*arguments, is_idempotent=True)
 
     def request(self, *arguments, **options):
         self.call(*arguments[:-1], kind=Request, caller=arguments[-1], **options)
@@ -177,7 +182,7 @@ class Story:
         self._trouble(client, seconds).loop.hold(seconds)
         if not self.world.has_sdk:
             # Only the client knows that a call has ended there.
-            self._span(self.blind, min(seconds, CLIENT_SILENCE_S) + LAPSE_S)
+            self._span(self.blind, seconds + LAPSE_S)
 
     def pause(self, client, seconds):
         self.block(client, seconds)
@@ -231,26 +236,18 @@ class Story:
     # Invariants
 
     def check_capacity(self):
-        """A member without the SDK cannot defend itself, so it needs clients and balancers that tell the truth."""
-        for at, calls in self.world.overfilled:
-            assert not self.world.has_sdk, f"a member has run more calls than its capacity: {calls}"
-            assert any(self._may_be_unknown(each, at) for each in calls), f"a member was sent too many calls: {calls}"
+        self.world.check_capacity(self.outages)
         for at, call in self.world.gated:
             # A report does not say which of several calls is missing, so the slot of another may return.
             is_unsure = self.world.capacity > 1 and any(self._may_yield(each, at) for each in self.world.clients)
             is_blind = self.outages.touch(at) or self.late_reports.touch(at)
             assert is_unsure or is_blind, f"{call} was sent to a full member at {at}"
 
-    def _may_be_unknown(self, call, at):
-        """Its caller has left, or its client was out of touch while it ran."""
-        began_at = max(each for each in call.starts if each <= at)
-        is_away = self.outages.touch(began_at, at) or self.troubles[call.client].touch(began_at, at)
-        return is_away or min(call.ends[0][0], call.deadline) <= at
-
     def check_idle(self):
         world = self.world
         roomy = [each for each in world.members if len(each.running) < each.capacity]
-        waiting = self._list_waiting() if roomy else []
+        # Without a balancer, nobody knows whether a server without a gate is free.
+        waiting = self._list_waiting() if roomy and (world.has_sdk or not self.outages.touch(world.now)) else []
         idle = [each for each in roomy if waiting and not self._may_idle(each, waiting)]
         self.idle_since = {each: max(self.idle_since.get(each, world.now), each.began_at) for each in idle}
         for member, since in self.idle_since.items():
@@ -281,7 +278,7 @@ class Story:
         return _get_caller(call) in map(_get_caller, abandoned) and any(each != _get_caller(call) for each in callers)
 
     def check_repeats(self):
-        seen = [each for each in self.world.calls if each.tries.input and (self.world.has_sdk or each.caller)]
+        seen = [each for each in self.world.calls if each.tries.input]
         for first, repeat in permutations([each for each in seen if each.starts], 2):
             times = first.began_at, repeat.starts[0]
             excuses = self.blind, self.outages, self.late_reports, self.replacements, self.troubles[first.client]
@@ -298,7 +295,9 @@ class Story:
         reads_s = LAPSE_S * bool(unread) if self.world.has_sdk else max(unread, default=0)
         # A retry pauses once before it goes to the member that it has failed to reach, however long ago.
         pause_s = REDISCOVERY_DELAY_S * any(each.tries.wait_reason and not each.starts for each in recent)
-        return HAND_OVER_S + max(2 * LAPSE_S * is_troubled, LAPSE_S * has_left, reads_s, pause_s)
+        # A call of which the balancer has learned late gets a grant that has lapsed, and asks again.
+        late_s = HAND_OVER_S * sum(self.outages.touch(each.began_at) for each in self._list_waiting())
+        return HAND_OVER_S + max(2 * LAPSE_S * is_troubled, LAPSE_S * has_left, reads_s, pause_s, late_s)
 
     def _may_idle(self, member, waiting):
         """A member that fails calls may, while a sibling does better, or has yet to show how it does."""
@@ -364,7 +363,6 @@ class Story:
             ((ended_at, code),) = call.ends
             if not isinstance(call, Request):
                 assert ended_at <= max(call.deadline, call.client.loop.held_until) + HAND_OVER_S, f"{call} is late"
-            assert len(call.starts) <= min(MAX_TRIES, 1 + call.lost_members * call.may_repeat), f"{call} ran too often"
             allowed = {
                 "OK": not (call.fails or call.has_met_broken),
                 "INTERNAL": call.fails or call.has_met_broken,
@@ -386,13 +384,15 @@ class Story:
         for call in self.world.calls:
             ((ended_at, code),) = call.ends
             records = [each for each in self.world.counted if each.id == call.tries.request_id]
-            if self.outages.touch(call.began_at, ended_at + HAND_OVER_S):
+            if self.outages.touch(call.began_at, max(ended_at, _find_last_moment(call)) + HAND_OVER_S):
                 assert len(records) <= 2, f"{call} has {records}"
                 continue
             assert len(records) == 1, f"{call} has {records}"
             (record,) = records
             # The queue ends a call at its deadline, if its client hangs then.
-            if not self.troubles[call.client].touch(call.deadline):
+            # A call that is followed beyond its caller's end may yet fail.
+            has_failed_later = record.result == "failed" and call.freed_at > ended_at
+            if not self.troubles[call.client].touch(call.deadline) and not has_failed_later:
                 assert record.result.partition("_")[0] == words.get(code.name, "failed"), f"{call} has {record}"
                 assert (record.method, record.tries >= len(call.starts)) == (call.method, True), f"{call} has {record}"
 
@@ -434,6 +434,7 @@ def judge(shape, steps):
     with World(**shape).running() as world:
         story = Story(world)
         story.play(steps)
+        world.check_once()
         story.check_capacity()
         story.check_order()
         story.check_repeats()
@@ -492,7 +493,7 @@ def test__lasting_overload__leaves_useful_work_in_every_window(shape, load, seed
             useful_s[min(int((call.ends[0][0] - began) // window_s), windows + 1)] += call.work_s
         # In the first window, the pool has yet to learn how long calls take.
         assert min(useful_s[1 : windows + 1]) >= 0.6 * slots * window_s, useful_s
-        assert world.overfilled == [] or not world.has_sdk
+        assert world.overfilled == []
 
 
 @pytest.mark.parametrize("has_sdk", [True, False])
@@ -542,7 +543,7 @@ def test__only_client_with_a_full_line__does_not_pass_a_slot_on_to_the_retry_tha
         (client,), lost = world.clients, world.members[0]
         for count, work_s in (2, 0.05), (ServiceSpec(name="A").max_waiting_calls, 0.001):
             for _ in range(count):
-                Call(client, "A", work_s=work_s)
+                Call(client, "A", work_s=work_s, is_idempotent=True)
             world.run(0.01)
         world.at(world.members[1].began_at + 0.05 - WAY_S, lost.kill)
         world.run(0.1)
@@ -633,7 +634,7 @@ def test__bypassers_that_keep_all_members_full__do_not_starve_the_queue(capacity
 
 def test__record_of_a_repeated_call__has_its_id_its_tries_and_its_last_member():
     with World(**{**SMALL, "members": 2}).running() as world:
-        call = Call(world.clients[0], "A", work_s=1, timeout_s=PATIENT_S)
+        call = Call(world.clients[0], "A", work_s=1, timeout_s=PATIENT_S, is_idempotent=True)
         world.run(0.5)
         world.replace_member(0)
         world.run(2)

@@ -19,6 +19,8 @@ from quaestor_actors.core.balancing.call_result import CallResult
 from quaestor_actors.core.balancing.tally import Row
 from quaestor_actors.core.spec import ServiceSpec
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 20.0
 PACKAGE = client.__path__[0]
 
@@ -26,7 +28,7 @@ PACKAGE = client.__path__[0]
 @pytest.fixture
 def field(make_field):
     """It has a single slot."""
-    return make_field(workers=1, is_stock=True, has_queue=True, request_capacity=1)
+    return make_field(workers=1, is_stock=True, has_queue=True, cancels_on_disconnect=True)
 
 
 @pytest.mark.parametrize("package", [client, aio])
@@ -104,7 +106,11 @@ def interrupt(work, *, at):
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnraisableExceptionWarning")
 @pytest.mark.parametrize("way", ["call", "future", "slot"])
-def test__signal_handler_raises_at_any_point_of_a_call__no_slot_stays_held(field, way):
+@pytest.mark.parametrize(
+    "service", [{"cancels_on_disconnect": True}, {"request_capacity": 1000}], ids=["one slot", "followed"]
+)
+def test__signal_handler_raises_at_any_point_of_a_call__no_slot_stays_held(make_field, service, way):
+    field = make_field(workers=1, is_stock=True, has_queue=True, **service)
     with client.Balancers(field.addresses) as balancers, client.balanced_channel("Worker", balancers) as channel:
         method = channel.unary_unary("/Echo/UnaryUnary")
 
@@ -123,7 +129,9 @@ def test__signal_handler_raises_at_any_point_of_a_call__no_slot_stays_held(field
         wait_until(lambda: not channel.router.watch.slots.tickets, what="the end of all tickets")
 
 
-def test__invalid_metadata__is_the_error_of_its_call__and_frees_the_slot(field):
+def test__invalid_metadata__is_the_error_of_its_call__and_frees_the_slot(make_field):
+    field = make_field(workers=1, is_stock=True, has_queue=True)
+
     async def call_on_loop():
         async with aio.Balancers(field.addresses) as balancers, aio.balanced_channel("Worker", balancers) as channel:
             for kind, request in ("unary_unary", b"a"), ("unary_stream", b"a"), ("stream_stream", [b"a"]):

@@ -122,7 +122,7 @@ def test__retry__sends_what_the_first_try_has_sent(make_field, package, kind):
 
     async def call_on_loop():
         async with aio.Balancers(field.addresses) as balancers, aio.balanced_channel("Worker", balancers) as channel:
-            call = getattr(channel, kind)("/Once/Do", encode)(request, timeout=DEADLINE_S)
+            call = getattr(channel, kind)("/Once/Do", encode)(request, timeout=DEADLINE_S, metadata=[client.IDEMPOTENT])
             return await (call.read() if kind.endswith("stream") else call)
 
     with ExitStack() as stack:
@@ -131,5 +131,7 @@ def test__retry__sends_what_the_first_try_has_sent(make_field, package, kind):
         else:
             balancers = stack.enter_context(client.Balancers(field.addresses))
             channel = stack.enter_context(client.balanced_channel("Worker", balancers))
-            answer = getattr(channel, kind)("/Once/Do", encode)(request, timeout=DEADLINE_S)
+            answer = getattr(channel, kind)("/Once/Do", encode)(
+                request, timeout=DEADLINE_S, metadata=[client.IDEMPOTENT]
+            )
         assert (answer if isinstance(answer, bytes) else next(answer), worker.requests) == (b"first", [b"first"] * 2)

@@ -20,6 +20,8 @@ from support.profiles import examples
 from quaestor_actors import client
 from quaestor_actors.client import aio
 
+pytestmark = pytest.mark.long
+
 DEADLINE_S = 20.0
 SEEDS = range(examples(1000))
 KINDS = "unary_unary", "unary_stream", "stream_unary", "stream_stream"
@@ -81,7 +83,7 @@ class Play:
         self.path = f"/Play{next(stage.numbers)}/{story.kind}"
         self.request = SimpleNamespace(text="")
         """The caller fills it anew for each request."""
-        stage.plays[self.path] = self
+        stage.plays[self.path], self.is_told = self, stage.is_told
 
     # The server
 
@@ -89,7 +91,11 @@ class Play:
         story, note = self.story, self.server.append
         context.add_callback(self.left.set) or self.left.set()
         try:
-            note((tuple(context.invocation_metadata()), round(min(context.time_remaining(), 5000), -2)))
+            metadata = [
+                (key, value.split(" quaestor/")[0] if key == "user-agent" else value)
+                for key, value in context.invocation_metadata()
+            ]
+            note((metadata, self.is_told and round(min(context.time_remaining(), 5000), -2)))
             if story.initial is not None:
                 context.send_initial_metadata(story.initial)
             if story.trailing is not None:
@@ -156,6 +162,8 @@ class Play:
         return code, None if code is Code.DEADLINE_EXCEEDED else details
 
     def finish(self):
+        if not self.is_told:
+            self.left.set()
         if self.story.may_not_arrive:
             return self.caller, self.interceptor
         if self.arrived.is_set():
@@ -164,8 +172,9 @@ class Play:
 
 
 class Stage(grpc.GenericRpcHandler):
-    def __init__(self):
-        self.plays, self.numbers = {}, count()
+    def __init__(self, *, is_told):
+        """`is_told` is whether the server learns of deadlines and cancellations."""
+        self.plays, self.numbers, self.is_told = {}, count(), is_told
 
     def service(self, handler_call_details):
         if (play := self.plays.get(handler_call_details.method)) is None:
@@ -178,11 +187,19 @@ class Stage(grpc.GenericRpcHandler):
         return make(play.serve if play.story.streams_responses else answer)
 
 
-@pytest.fixture(params=[pytest.param(False, marks=pytest.mark.long), True], ids=["no queue", "queue"])
+SERVICES = {
+    "no queue": {},
+    # A story that keeps the only slot blocks the next.
+    "queue": {"has_queue": True, "cancels_on_disconnect": True},
+    # Each cancelled upload keeps a slot, because no supervisor replaces the member.
+    "followed": {"has_queue": True, "request_capacity": len(SEEDS)},
+}
+
+
+@pytest.fixture(params=SERVICES)
 def field(request, make_field):
-    """With a queue it has a single slot, so a story that keeps that blocks the next."""
-    field = make_field(workers=1, is_stock=True, has_queue=request.param, request_capacity=1)
-    field.stage, field.address = Stage(), f"127.0.0.1:{field.workers[0].port}"
+    field = make_field(workers=1, is_stock=True, **SERVICES[request.param])
+    field.stage, field.address = Stage(is_told=request.param != "followed"), f"127.0.0.1:{field.workers[0].port}"
     field.workers[0]._server.add_generic_rpc_handlers([field.stage])
     return field
 

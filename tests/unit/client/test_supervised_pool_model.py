@@ -1,7 +1,6 @@
 """Draws calls, commands and faults for a pool with its supervisor, and judges by what the processes really run."""
 
 import math
-from dataclasses import replace
 from functools import partial
 
 import pytest
@@ -25,7 +24,6 @@ from support.simple_pool import POLL, WORK
 
 from quaestor_actors.core.agent.state import AgentSpecChanged
 from quaestor_actors.core.balancing.harm import SERVED_S
-from quaestor_actors.core.balancing.supervisors import Supervisors
 from quaestor_actors.core.spec import CallOrder
 
 SHAPES = st.fixed_dictionaries(
@@ -42,6 +40,9 @@ SHAPES = st.fixed_dictionaries(
 _NUMBERS = st.integers(0, 2)
 STEPS = {
     "call": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 0.02, 4])),
+    "idempotent": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 4])),
+    "hurry": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 4])),
+    "kill_client": st.tuples(_NUMBERS),
     "request": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 0.02, 4]), st.sampled_from(["first", ""])),
     "stream": st.tuples(_NUMBERS, st.integers(1, 5), st.sampled_from([0.3, 4])),
     "hang": st.tuples(_NUMBERS),
@@ -83,13 +84,15 @@ def judge(shape, steps):
             world.run(pause_s, pool.check_count)
         world.run(20 * bool(pool.bad_inputs), pool.check_count)
         pool.finish()
+        world.check_once()
+        world.check_capacity(pool.outages)
         pool.check_calls()
         pool.check_bad_inputs()
         pool.check_verdicts()
 
         world.run(40)
         least = pool.count if shape["min_members"] is None else shape["min_members"]
-        left = [each.call for process in world.alive for each in process.present if pool.is_seen(each.call)]
+        left = [each.call for process in world.alive for each in process.present]
         assert (len(world.alive), left) == (least, [])
         # Whatever it has done, a caller that is alone gets every slot.
         world.run(SERVED_S - 40)
@@ -178,7 +181,7 @@ def test__members_that_cannot_start__waiting_callers_learn_why():
         assert ["no module named model" in each.error for each in (hurried, patient)] == [True, True]
 
 
-@pytest.mark.parametrize(("has_sdk", "timeout_s"), [(True, PATIENT_S), (True, 1), (False, PATIENT_S)])
+@pytest.mark.parametrize(("has_sdk", "timeout_s"), [(True, PATIENT_S), (True, 1), (False, PATIENT_S), (False, 1)])
 @pytest.mark.parametrize("holds_gil", [True, False])
 def test__stuck_call__costs_one_process__also_with_the_gil_or_without_its_caller(has_sdk, timeout_s, holds_gil):
     with story(has_sdk=has_sdk) as pool:
@@ -323,20 +326,6 @@ def test__replacement__waits_for_a_call_whose_caller_has_left__until_its_limit(s
         assert old.ended_at - call.starts[0] == pytest.approx(ends_after_s, abs=0.3)
 
 
-def test__guess_of_an_earlier_balancer__ends_no_call(monkeypatch):
-    answer = Supervisors.answer
-
-    def guess(self, question, now):
-        return replace(answer(self, question, now), given_up=(), stuck=question["closed"])
-
-    monkeypatch.setattr(Supervisors, "answer", guess)
-    with story(count=1, max_call_s=None) as pool:
-        old, _ = give_up(pool, 8)
-        pool.restart(0)
-        pool.world.run(10)
-        assert (old.ended_at < math.inf, old.cut) == (True, [])
-
-
 @pytest.mark.parametrize("timeout_s", [0.5, PATIENT_S])
 def test__call_whose_caller_has_left__may_finish_beside_a_stuck_one(timeout_s):
     with story(count=1, capacity=2) as pool:
@@ -349,9 +338,9 @@ def test__call_whose_caller_has_left__may_finish_beside_a_stuck_one(timeout_s):
 
 @pytest.mark.parametrize("step", ["restart", "roll"])
 @pytest.mark.parametrize(
-    ("sets_drain_time", "max_call_s", "ends_after_s"), [(True, None, 20), (True, 6, 6), (False, None, 0)]
+    ("sets_drain_time", "max_call_s", "ends_after_s"), [(True, None, 20), (True, 6, 6), (False, None, 20)]
 )
-def test__call_given_up_at_a_server_without_load_reports__gets_a_drain_time_that_was_set(
+def test__call_given_up_at_a_server_without_load_reports__gets_the_drain_time(
     step, sets_drain_time, max_call_s, ends_after_s
 ):
     with story(1, has_sdk=False, max_surge=0, max_call_s=max_call_s, waits_without_load_report=sets_drain_time) as pool:
@@ -377,3 +366,61 @@ def test__call_given_up_at_a_server_without_load_reports__lets_it_rest():
         old, _ = give_up(pool, 1)
         pool.world.run(IDLE_S + 0.5)
         assert old.ended_at < math.inf
+
+
+@pytest.mark.parametrize("has_sdk", [True, False])
+@pytest.mark.parametrize("step", ["restart", "roll", "deploy"])
+@pytest.mark.parametrize("fault", [None, "restart_supervisor", "kill_balancer"])
+def test__replacement__waits_for_as_long_as_a_caller_does(has_sdk, step, fault):
+    with story(1, has_sdk=has_sdk, max_call_s=None) as pool:
+        (old,), (call,) = pool.world.alive, pool.call(0, 1, 100)
+        pool.world.run(1)
+        getattr(pool, step)(*[0] * (step == "restart"))
+        pool.world.run(10)
+        if fault is not None:
+            getattr(pool, fault)(*[0, 30] * (fault == "kill_balancer"))
+        pool.finish()
+        pool.world.run(1)
+        assert (codes([call]), old.cut, old.ended_at < math.inf) == (["OK"], [], True)
+
+
+@pytest.mark.parametrize("cause", ["drainSeconds", "the caller leaves", "unhealthy"])
+def test__replacement__cuts_a_call_off__only_for_a_cause(cause):
+    with story(1, has_sdk=False, max_call_s=None, waits_without_load_report=cause == "drainSeconds") as pool:
+        (old,), (call,) = pool.world.alive, pool.request(0, 1, STUCK_S, "shop")
+        pool.world.run(1)
+        (pool.sicken if cause == "unhealthy" else pool.restart)(0)
+        pool.world.run(1)
+        if cause == "the caller leaves":
+            call.cancel()
+        pool.world.run(21)
+        assert old.cut == [call]
+
+
+@pytest.mark.parametrize("capacity", [1, 2])
+@pytest.mark.parametrize("has_sdk", [True, False])
+def test__call_of_a_killed_client__takes_room_until_it_is_seen_to_end__or_its_process_is_replaced(has_sdk, capacity):
+    with story(1, has_sdk=has_sdk, capacity=capacity, max_call_s=None) as pool:
+        (old,), _ = pool.world.alive, pool.request(0, 1, 4, "shop")
+        pool.world.run(1)
+        pool.kill_client(0)
+        later = pool.call(1, 3, 1)
+        pool.world.run(20)
+        assert (codes(later), pool.world.overfilled, old.cut) == (["OK"] * 3, [], [])
+        (member,) = pool.supervisor.state.members.values()
+        assert (old.ended_at < math.inf, "may still work on" in member.reason) == (not has_sdk,) * 2
+        assert member.failures == 0
+
+
+@pytest.mark.parametrize("step", ["deploy", "try_release"])
+def test__client_that_is_killed_in_a_deploy__fails_no_release(step):
+    with story(2, has_sdk=False) as pool:
+        getattr(pool, step)()
+        pool.world.run(LOAD_S + 1)
+        pool.request(0, 3, 1, "shop")
+        pool.world.run(0.5)
+        pool.kill_client(0)
+        pool.finish()
+        pool.world.run(30)
+        pool.check_verdicts()
+        assert [each.release for each in pool.world.alive] == ["1"] * 2

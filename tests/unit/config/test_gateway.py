@@ -36,6 +36,13 @@ def test__gateway__is_an_agent_on_loopback(tmp_path):
     assert loaded.spec.balancer.find_service("Ocr").is_http
 
 
+@pytest.mark.parametrize("keys", ["cancelOnDisconnect: true, gateway: {", "gateway: {cancelOnDisconnect: true, "])
+def test__cancel_on_disconnect__holds_for_the_queue_and_the_gateway(tmp_path, keys):
+    spec = load(tmp_path, f"{{queue: true, {keys} port: 8000}}}}").spec
+    assert spec.balancer.find_service("Ocr").cancels_on_disconnect
+    assert records.loads(GatewaySpec, shlex.split(spec.agents[-1].arguments)[-1]).cancels_on_disconnect
+
+
 @pytest.mark.parametrize(
     ("gateway", "other_limit", "limits"),
     [("", 60, (900, 960)), ("maxWaitSeconds: 300", 60, (900, 300)), ("", None, (None, 960))],
@@ -59,6 +66,7 @@ def test__limits__follow_the_slowest_agent(tmp_path, gateway, other_limit, limit
         ("{queue: true, gateway: {port: 8000, callerHeader: 'a: b'}}", "", "cannot name an HTTP header"),
         ("{queue: true, gateway: {port: 8000, freePaths: [health]}}", "", "a path that starts with /"),
         ("{queue: true, gateway: {port: 8000, freePaths: ['/*/a']}}", "", "only at its end"),
+        ("{queue: true, gateway: {port: 8000, freePaths: [POST a]}}", "", "a path that starts with /"),
         ("{queue: true, gateway: {port: 5150}}", "", "5150"),
         ("{queue: true, gateway: {port: 8000}}", "Web: {executablePath: sh, ports: [8000]}", "8000"),
         ("{queue: true, gateway: {port: 8000}}", "Ocr-gateway: {executablePath: sh}", "another has that name"),

@@ -40,11 +40,11 @@ def warnings_of(loaded: LoadedClusterConfig) -> list[str]:
 def test__keys__fill_the_specification(tmp_path: Path) -> None:
     services = (
         "{prod/Greeter: {sameHostFirst: true}, "
-        "Greeter: {affinityKey: X-User, slowStartSeconds: 2.5, requestCapacity: 8, xdsRetries: 0}}"
+        "Greeter: {affinityKey: X-User, slowStartSeconds: 2.5, requestCapacity: 8, xdsRetries: 2}}"
     )
     loaded = load(tmp_path, services, beside="xds: {port: 18000}")
     assert balancer_of(loaded).services == (
-        ServiceSpec(name="Greeter", affinity_key="x-user", slow_start_s=2.5, request_capacity=8, xds_retries=0),
+        ServiceSpec(name="Greeter", affinity_key="x-user", slow_start_s=2.5, request_capacity=8, xds_retries=2),
         ServiceSpec(name="prod/Greeter", same_host_first=True),
     )
     assert loaded.warnings == ()

@@ -22,8 +22,9 @@ from quaestor_actors.util import records
 
 WITH_PATIENCE = """
 import resource, runpy
-from quaestor_actors.gateway import upload
-upload.CALLER_PATIENCE_S = {}
+from quaestor_actors.gateway import connections, member_try, upload
+upload.CALLER_PATIENCE_S = connections.READER_PATIENCE_S = member_try.ABANDONED_STREAM_S = {}
+member_try.QUIET_S = 0.5
 resource.setrlimit(resource.RLIMIT_NOFILE, [{}] * 2)
 runpy.run_module("quaestor_actors.gateway", run_name="__main__")
 """
@@ -111,7 +112,8 @@ class GatewayPool(WebPool):
 @contextmanager
 def run_pool(members=1, *, service=None, **gateway):
     names = tuple(gateway.get("routes", ["Worker"]))
-    with GatewayPool(members, names=names, **{"is_http": True, **(service or {})}) as pool:
+    service = {"is_http": True, "cancels_on_disconnect": gateway.get("cancels_on_disconnect", False), **(service or {})}
+    with GatewayPool(members, names=names, **service) as pool:
         yield pool.start_gateway(**gateway)
         assert "Traceback" not in pool.log
 

@@ -4,6 +4,7 @@ import asyncio
 import hashlib
 import random
 import signal
+import socket
 import time
 from pathlib import Path
 
@@ -98,8 +99,11 @@ def test__waiting_upload__is_read__so_that_a_hang_up_is_seen(spooling_pool, is_c
 def test__unread_answer__frees_its_slot__and_arrives_whole(spooling_pool):
     pool = spooling_pool
     before_mb, slow = read_peak_mb(pool.gateway), pool.send("GET /zeros/50")
+    wait_until(lambda: pool.members[0].requests, what="the request")
+    assert pool.send("GET /").read().status == 200
     pool.expect_results(answered=1)
     assert slow.read().body == bytes(50_000_000)
+    pool.expect_results(answered=2)
     assert read_peak_mb(pool.gateway) < before_mb + 20
 
 
@@ -152,7 +156,21 @@ def test__caller_that_stops_reading__loses_its_connection_and_its_slot__if_there
     before_mb, _stalled = read_peak_mb(pool.gateway), pool.send("GET /zeros/200")
     pool.expect_results(cancelled=1)
     assert read_peak_mb(pool.gateway) < before_mb + 20
-    assert "the caller reads too slowly" in pool.log
+    assert "its socket has taken no byte for 1 s" in pool.log
+
+
+@pytest.mark.long
+def test__caller_that_keeps_reading__is_not_cut_off__and_one_that_stops_is_not_counted_as_answered(make_pool):
+    pool = make_pool(patience_s=1)
+    _stalled, caller = pool.send("GET /zeros/20"), pool.send("GET /zeros/20")
+    caller.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64_000)
+    answer, size = caller.read_head(), 0
+    # Too slow to wake the gateway's writer within its patience.
+    for _ in range(40):
+        size += len(answer.read(30_000))
+        time.sleep(0.1)
+    assert size + len(answer.read()) == 20_000_000
+    pool.expect_results(answered=1, cancelled=1)
 
 
 @pytest.mark.long

@@ -33,7 +33,7 @@ def test__caller_that_leaves_at_the_last_event_of_a_stream__is_answered(make_poo
 
 @pytest.mark.long
 def test__member_that_sends_only_heads__is_found_stuck__although_each_stream_is_closed(make_pool):
-    pool = make_pool(max_call_s=2)
+    pool = make_pool(max_call_s=2, cancels_on_disconnect=True)
     for count in range(1, 4):
         assert not pool.find_overruns(max_call_s=2)
         (caller := pool.send("POST /stuck")).read_head()
@@ -56,9 +56,9 @@ def test__hang_up__reaches_the_member__whose_slot_stays_taken_until_it_stops(mak
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("line", ["POST /tokens", "GET /quiet"])
-def test__stream_that_still_sends__ends_before_the_pool_finds_an_overrun(make_pool, line):
-    pool = make_pool(max_call_s=2)
+@pytest.mark.parametrize(("line", "cancels"), [("POST /tokens", True), ("GET /quiet", False)])
+def test__stream_that_still_sends__ends_before_the_pool_finds_an_overrun(make_pool, line, cancels):
+    pool = make_pool(max_call_s=2, cancels_on_disconnect=cancels)
     caller = pool.send(line)
     wait_until(lambda: pool.members[0].requests, what="the request")
 
@@ -104,6 +104,14 @@ def test__member_that_says_503_for_longer_than_it_may_load__fails_the_request(ma
     pool = make_pool(loading_s=0.001)
     assert pool.send("POST /loading/503").read().status == 503
     pool.expect_results(failed=1)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("status", [409, 503])
+def test__member_that_has_taken_its_time__may_have_worked__so_the_request_is_not_repeated(make_pool, status):
+    pool = make_pool(loading_s=PATIENCE_S)
+    assert pool.send(f"POST /overworked/{status}").read().status == status
+    assert len(pool.members[0].requests) == 1
 
 
 @pytest.mark.long

@@ -19,7 +19,13 @@ CHUNKED = "Transfer-Encoding: chunked"
 
 
 def test__headers_of_one_hop__stay_behind__and_the_member_learns_who_calls(pool):
-    given = "Connection: X-Hop, Content-Length", "X-Hop: 1", "TE: trailers", "Proxy-Authorization: x", "X-Kept: \xe4"
+    given = (
+        "Connection: X-Hop, Content-Length",
+        "X-Hop: 1",
+        "TE: trailers, gzip",
+        "Proxy-Authorization: x",
+        "X-Kept: \xe4",
+    )
     given += ("X-Request-ID: own",)
     caller = pool.send("POST /", *given, "X-Forwarded-For: 10.0.0.1", "Upgrade: h2c", body=b"a", source="127.0.0.7")
     assert caller.read_echo()["headers"] == {
@@ -27,6 +33,7 @@ def test__headers_of_one_hop__stay_behind__and_the_member_learns_who_calls(pool)
         "Content-Length": "1",
         "X-Kept": "\xe4",
         "X-Request-ID": "own",
+        "TE": "trailers",
         "Via": "1.1 quaestor",
         "X-Forwarded-For": "10.0.0.1, 127.0.0.7",
         "X-Forwarded-Proto": "http",
@@ -119,6 +126,31 @@ def test__caller_with_http_1_0__gets_a_stream_until_the_connection_ends(pool):
 def test__answer_that_breaks_off__does_not_look_complete(pool, end, cut):
     with pytest.raises((ConnectionError, http.client.IncompleteRead)):
         pool.send(f"POST /{end}", body=b"HTTP/1.1 200 OK\r\n" + cut).read()
+
+
+def test__answer_without_a_length__is_cut_off_if_its_member_has_died(make_pool):
+    pool = make_pool()
+    with pytest.raises((ConnectionError, http.client.IncompleteRead)):
+        pool.send("POST /dying").read()
+    pool.expect_results(failed=1)
+
+
+@pytest.mark.long
+def test__answer_in_http_1_0__is_cut_off_if_the_gateway_is_killed(make_pool):
+    pool = make_pool()
+    answer = pool.send("POST /deaf", version="1.0").read_head()
+    assert answer.readline() == b"token\n"
+    pool.gateway.kill()
+    with pytest.raises(ConnectionError):
+        answer.read()
+
+
+def test__trailers__reach_the_caller(pool):
+    end = b"1\r\na\r\n0\r\nX-Error: out of memory\r\n\r\n"
+    given = b"HTTP/1.1 200 OK\r\nTrailer: X-Error\r\nTransfer-Encoding: chunked\r\n\r\n" + end
+    with pool.send("POST /raw", "Connection: close", body=given).socket.makefile("rb") as file:
+        answer = file.read()
+    assert (b"\r\nTrailer: X-Error\r\n" in answer, answer.endswith(b"\r\n\r\n" + end)) == (True, True), answer
 
 
 @pytest.mark.parametrize(

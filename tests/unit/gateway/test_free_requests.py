@@ -16,7 +16,7 @@ from quaestor_actors.gateway.front_door import CONNECT_TIMEOUT_S, GRACE_S
 from quaestor_actors.gateway.server import STATUS_INTERVAL_S
 from quaestor_actors.gateway.signs import Signs
 
-PATHS = {"probe_paths": ("/health",), "free_paths": ("/v1/models", "/static/*")}
+PATHS = {"probe_paths": ("/health",), "free_paths": ("/v1/models", "/static/*", "POST /tokenize")}
 ASKING = "Access-Control-Request-Method: POST", "Access-Control-Request-Headers: content-type"
 
 
@@ -33,10 +33,11 @@ def rest(pool):
 def test__full_pool__answers_them__and_counts_none(make_pool):
     pool = make_pool(**PATHS)
     _held = pool.fill()
-    for line in "GET /health", "HEAD /health", "GET /v1/models?all", "POST /static/a/b":
+    for line in "GET /health", "HEAD /health", "GET /v1/models?all", "HEAD /static/a/b", "POST /tokenize":
         assert pool.send(line).read().status == 200
     assert pool.send("OPTIONS /work", "Origin: http://page", *ASKING).read_echo()["target"] == "/work"
-    calls = [pool.send(each) for each in ("GET /health?deep", "POST /health", "OPTIONS /", "GET /static/../work")]
+    lines = "GET /health?deep", "POST /health", "POST /v1/models", "GET /tokenize", "OPTIONS /", "GET /static/../work"
+    calls = [pool.send(each) for each in lines]
     pool.expect_waiting(len(calls))
     pool.members[0].released.set()
     pool.expect_results(answered=1 + len(calls))
@@ -44,7 +45,14 @@ def test__full_pool__answers_them__and_counts_none(make_pool):
 
 @pytest.mark.parametrize("path", ["/v1/models/", "/v1", "/static", "/static/%2e%2e/work", "/static/a\\b"])
 def test__other_path__is_not_free(path):
-    assert not is_free_path(path, PATHS["free_paths"])
+    assert not is_free_path("GET", path, PATHS["free_paths"])
+
+
+def test__broken_connection__is_followed_by_one_repeat__and_only_if_the_method_allows_it(make_pool):
+    pool = make_pool(3, free_paths=("/drop/get", "POST /drop"))
+    for line, tries in ("POST /drop", 1), ("GET /drop/get", 2):
+        assert pool.send(line, body=b"a").read().status == 502
+        assert sum(each.requests.count(line.split()[1]) for each in pool.members) == tries
 
 
 @pytest.mark.long
@@ -74,7 +82,7 @@ def test__resting_pool__is_not_dead__and_wakes_nobody__but_one_without_members_i
     rest(pool)
     assert pool.send("GET /v1/models", "X-Key: secret").read_echo() == listed
     assert pool.send("GET /v1/models", "X-Key: guess").read_echo() == {"status": "resting"}
-    assert pool.send("POST /v1/models").read().status == 503
+    assert pool.send("POST /tokenize").read().status == 503
     assert pool.ask(serving=(), is_on_demand=True, resting=1).wanted == 0
 
     pool.ask(serving=())

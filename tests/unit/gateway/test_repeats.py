@@ -91,13 +91,13 @@ def test__repeat_of_an_abandoned_request__waits_beside_a_free_member(make_pool):
 
 
 @pytest.mark.long
-def test__repeat_of_a_stream_that_has_fallen_silent__goes_to_the_same_member(make_pool):
+def test__repeat_of_a_stream_that_was_closed__gets_a_free_member(make_pool):
     pool = make_pool(2)
     for _ in range(2):
-        caller = pool.send("POST /quiet", body=b"prompt")
-        assert caller.read_head().readline() == b"data: hello\n"
+        caller = pool.send("POST /deaf", body=b"prompt")
+        assert caller.read_head().readline() == b"token\n"
         caller.close()
-    assert sorted(each.requests.count("/quiet") for each in pool.members) == [0, 2]
+    assert [each.requests for each in pool.members] == [["/deaf"]] * 2
 
 
 @pytest.mark.long

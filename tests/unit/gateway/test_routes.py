@@ -151,13 +151,16 @@ def test__body_that_stalls_before_its_model__gets_408(shared):
     assert caller.read().status == 408
 
 
-def test__rest__takes_all_that_no_route_takes__also_a_dialogue(make_pool):
+def test__rest__takes_all_that_names_no_model__also_a_dialogue(make_pool):
     pool = make_pool(routes={"Chat": {"models": ("chat",)}, "Rest": {}})
-    requests = [(CHAT,), (b'{"model": "other"}',), (b"{",), (b"RIFF" + LARGE,), (form((b'name="a"', b"b")), FORM)]
+    requests = [(CHAT,), (b'{"text": "other"}',), (b"{",), (b"RIFF" + LARGE,), (form((b'name="a"', b"b")), FORM)]
     echoes = [post(pool, *each).read_echo() for each in requests]
     assert [find_member(pool, each) for each in echoes] == [0, 1, 1, 1, 1]
     assert [each["sha256"] for each in echoes] == [hashlib.sha256(each[0]).hexdigest() for each in requests]
-    assert find_member(pool, pool.send("GET /v1/models/other").read_echo()) == 1
+    unknown = post(pool, b'{"model": "Chat"}'), pool.send("GET /v1/models/Chat")
+    assert {(each.status, each.body) for each in (one.read() for one in unknown)} == {
+        (404, b"there is no model `Chat`; the models are: chat\n")
+    }
     caller = pool.send("POST /early", CHUNKED)
     caller.socket.sendall(b"4\r\nRIFF\r\n")
     assert caller.read().body == b"who"

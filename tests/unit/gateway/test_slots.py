@@ -4,6 +4,7 @@ import json
 import time
 from pathlib import Path
 
+import grpc
 import pytest
 from support.certificates import Authority
 from testbed.waiting import wait_until
@@ -11,6 +12,8 @@ from testbed.waiting import wait_until
 from quaestor_actors.client import Balancers
 from quaestor_actors.core.location import ClientTls
 from quaestor_actors.gateway.server import LAST_REQUESTS_S
+from quaestor_actors.rpc.service_discovery_pb2 import PollServiceRequest
+from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
 
 def test__requests__get_the_first_free_member__and_one_that_leaves_loses_its_place(make_pool):
@@ -51,6 +54,22 @@ def test__shortest_first__small_body_passes_a_large_one__also_without_a_length(m
     assert pool.members[0].body_sizes[-2:] == [1, 300]
 
 
+@pytest.mark.long
+def test__gateway__does_without_a_balancer__only_if_no_other_client_has_had_a_slot(make_pool):
+    alone, shared = make_pool(max_wait_s=2), make_pool(max_wait_s=2)
+    with Balancers([shared.address]) as balancers, balancers.slot("Worker", timeout=20):
+        wait_until(lambda: not ask_service(shared).has_only_gateway, what="the news")
+    for pool, status in (alone, 200), (shared, 504):
+        assert pool.send("GET /").read().status == 200
+        pool.running.close()
+        assert pool.send("GET /").read().status == status
+
+
+def ask_service(pool):
+    with grpc.insecure_channel(pool.address) as channel:
+        return ServiceDiscoveryGrpcStub(channel).PollService(PollServiceRequest(service_name="Worker"), timeout=20)
+
+
 def test__member_that_works_for_a_caller_that_has_left__gets_no_second_request(make_pool):
     pool = make_pool(max_wait_s=1)
     pool.fill()[0].close()
@@ -62,13 +81,41 @@ def test__member_that_works_for_a_caller_that_has_left__gets_no_second_request(m
     assert pool.members[0].requests == ["/hold", "/third"]
 
 
-def test__tokens__come_while_the_member_works__and_end_when_the_caller_leaves(pool):
+def test__tokens__come_while_the_member_works__and_end_with_their_caller_by_cancel_on_disconnect(make_pool):
+    pool = make_pool(cancels_on_disconnect=True)
     caller = pool.send("GET /tokens")
     answer = caller.read_head()
     assert [answer.readline() for _ in range(3)] == [b"token\n"] * 3
     caller.close()
     wait_until(lambda: "/tokens" in pool.members[0].ended, what="the end of the stream")
     assert pool.send("GET /").read().status == 200
+
+
+@pytest.mark.parametrize("method", ["POST", "GET"])
+def test__closed_stream__keeps_its_slot_until_the_member_is_done(make_pool, method):
+    pool = make_pool(max_wait_s=1.5)
+    caller = pool.send(f"{method} /deaf")
+    assert caller.read_head().readline() == b"token\n"
+    caller.close()
+    assert pool.send("GET /second").read().status == 504
+    assert not pool.ask(serving=(), closed=pool.addresses).awaited, "so a deploy need not wait for it"
+    pool.members[0].released.set()
+    pool.expect_results(cancelled=1, expired_waiting=1)
+    assert (pool.ask().blocked, pool.send("GET /third").read().status) == ({}, 200)
+
+
+@pytest.mark.long
+def test__closed_stream_that_never_ends__is_cut__and_its_member_needs_a_new_process(make_pool):
+    pool = make_pool(patience_s=1)
+    assert pool.send("GET /").read().status == 200
+    caller = pool.send("POST /tokens")
+    assert caller.read_head().readline() == b"token\n"
+    caller.close()
+    following = pool.send("GET /next")
+    pool.expect_results(answered=1, cancelled=1)
+    pool.expect_waiting(1)
+    pool.replace_blocked()
+    assert following.read().status == 200
 
 
 @pytest.mark.parametrize(("method", "size", "tries"), [("PUT", 9, 2), ("POST", 9, 1), ("PUT", 300_000, 1)])
@@ -116,9 +163,17 @@ def test__request_that_no_member_has_received__goes_to_another(make_pool):
 
 def test__5xx__reaches_the_caller_once__and_counts_against_the_member(make_pool):
     pool = make_pool()
-    assert [pool.send(f"GET /status/{each}").read().status for each in (404, 500, 503)] == [404, 500, 503]
-    pool.expect_results(answered=1, failed=2)
-    assert len(pool.members[0].requests) == 3
+    assert [pool.send(f"POST /status/{each}").read().status for each in (404, 500)] == [404, 500]
+    pool.expect_results(answered=1, failed=1)
+    assert (len(pool.members[0].requests), pool.ask().doubted) == (2, ())
+
+
+@pytest.mark.parametrize(("method", "tries"), [("POST", 1), ("PUT", 2)])
+def test__503__has_the_member_checked__and_is_repeated_once_if_the_method_allows_it(make_pool, method, tries):
+    pool = make_pool()
+    assert pool.send(f"{method} /status/503").read().status == 503
+    pool.expect_results(failed=1)
+    assert (len(pool.members[0].requests), pool.ask().doubted, pool.ask().doubted) == (tries, pool.addresses, ())
 
 
 def test__each_address__has_its_own_line__and_background_work_comes_last(make_pool):

@@ -165,6 +165,7 @@ def test__gateway_without_the_key__finishes_the_accepted_requests__and_gives_no_
             each.unlink()
         host.start(is_async=False)
     host.member.released.set()
+    host.replace_blocked()
     wait_until(lambda: host.fetch(accepted).status == 200, what="the answer")
     assert host.ask("POST /", ASYNC).status == 200
     for elsewhere in f"{accepted[:-48]}{'0' * 8}{accepted[-40:]}", f"{accepted[:-40]}{'0' * 40}":
@@ -191,13 +192,26 @@ def test__failures__are_those_of_an_ordinary_call(make_host):
     loading = host.submit("POST /loading/503")
     wait_until(lambda: host.member.ended, what="the first try")
     host.member.released.set()
-    assert (host.fetch(loading).status, host.show(loading)["attempts"]) == (200, 1)
+    assert (host.fetch(loading).status, host.show(loading)["attempts"]) == (200, len(host.member.requests))
+    for line, status, attempts in ("POST /tidying", 200, 2), ("POST /status/503", 503, 1), ("PUT /status/503", 503, 2):
+        location = host.submit(line)
+        assert (host.fetch(location).status, host.show(location)["attempts"]) == (status, attempts)
     for method, attempts in ("POST", 1), ("PUT", 2):
         location = host.submit(f"{method} /drop")
         assert host.fetch(location).status == 502
         shown = host.show(location)
         assert (shown["state"], shown["error"]["code"], shown["attempts"]) == ("failed", "broken_answer", attempts)
         assert (host.list_parts(location), host.member.requests.count("/drop")) == ([".record"], 2 * attempts - 1)
+
+
+@pytest.mark.long
+def test__answer__keeps_its_trailers__and_is_no_answer_if_its_member_has_died(make_host):
+    host, end = make_host().start(), b"1\r\na\r\n0\r\nX-Error: late\r\n\r\n"
+    location = host.submit("POST /raw", body=b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n" + end)
+    with host.send(f"GET {location}/response", WAIT, "Connection: close").socket.makefile("rb") as file:
+        assert file.read().endswith(end)
+    location = host.submit("POST /dying")
+    assert (host.fetch(location).status, host.show(location)["state"]) == (502, "failed")
 
 
 @pytest.mark.parametrize(("method", "state", "runs"), [("POST", "interrupted", 1), ("PUT", "done", 2)])
@@ -210,6 +224,7 @@ def test__killed_gateway__loses_no_request__and_repeats_only_a_safe_one(make_hos
     host.gateway.wait()
     host.member.released.set()
     host.start()
+    host.replace_blocked()
     assert [host.fetch(each).status for each in (*waiting, running)] == [200, 200, 502 if runs == 1 else 200]
     assert (host.show(running)["state"], host.show(running)["attempts"], host.fetch(done).body) == (state, runs, body)
     assert host.member.requests == ["/done", *["/hold/1"] * runs, "/a", "/b"]
@@ -323,7 +338,7 @@ def test__full_disk__refuses_new_requests__and_holds_an_answer_until_there_is_ro
         host.expect_waiting(0)
         host.member.released.set()
         assert host.ask("POST /ordinary").status == 200
-        host.expect_results(answered=3, refused=1)
+        host.expect_results(answered=2, cancelled=1, refused=1)
         assert [host.show(each)["state"] for each in (running, waiting)] == ["running", "waiting"]
         filler.unlink()
         assert (host.fetch(running).body, host.fetch(waiting).status) == (bytes(1_000_000), 200)

@@ -8,6 +8,7 @@ the environment `test`. `Fill` answers at once, with more data than the network 
 
 from __future__ import annotations
 
+import ast
 import asyncio
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -87,7 +88,7 @@ async def serve_aio(port: int, grace_s: float) -> None:
 
 def main() -> None:
     """Serve until SIGTERM."""
-    port, grace_s = int(sys.argv[1]), float(sys.argv[2])
+    port, grace_s = int(sys.argv[1]), ast.literal_eval(sys.argv[2])
     if sys.argv[3] == "aio":
         asyncio.run(serve_aio(port, grace_s))
     else:

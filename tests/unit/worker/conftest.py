@@ -117,7 +117,7 @@ def collecting_worker(request: pytest.FixtureRequest) -> Callable[..., AbstractC
     """Return a function that runs the collecting worker, on either kind of server."""
 
     @contextmanager
-    def run(*, grace_s: float, **environment: str) -> Iterator[SampleWorker]:
+    def run(*, grace_s: float | None, **environment: str) -> Iterator[SampleWorker]:
         port = free_port()
         command = [sys.executable, str(PROGRAM), str(port), str(grace_s), request.param]
         full = {**os.environ, **environment}

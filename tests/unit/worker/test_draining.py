@@ -136,13 +136,14 @@ def test__no_member_of_a_cluster__a_taken_port_is_an_error(collecting_worker: Ru
     assert f"cannot listen on localhost:{worker.port}: the port is taken" in second.stderr
 
 
-def test__sigterm__a_request_that_outlasts_the_grace_period_is_cancelled(collecting_worker: RunWorker) -> None:
-    with collecting_worker(grace_s=0.2) as worker:
+@pytest.mark.parametrize("keys", [{"grace_s": 0.2}, {"grace_s": None, "QUAESTOR_SHUTDOWN_SECONDS": "0.2"}])
+def test__sigterm__a_request_that_outlasts_the_grace_period_is_cancelled(collecting_worker: RunWorker, keys) -> None:
+    with collecting_worker(**keys) as worker:
         request = Request(worker.channel)
         wait_until(lambda: running_requests(worker) == 1, what="the request to run")
         terminate_while_watched(worker)
         with pytest.raises(grpc.RpcError):
-            request.answer.result(timeout=10)
+            request.answer.result(timeout=8)
         assert worker.process.wait(10) == 0
         request.finish()
 

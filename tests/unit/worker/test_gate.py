@@ -4,19 +4,19 @@ import asyncio
 import threading
 from contextlib import ExitStack
 from functools import partial
+from queue import SimpleQueue
 
 import grpc
 import pytest
 from testbed.waiting import wait_until
 
 from quaestor_actors.rpc import load_reporting_pb2, load_reporting_pb2_grpc
-from quaestor_actors.util.server_errors import SLOT_KEY
 from quaestor_actors.worker import CountRequests, LoadReporter, ServiceLoad, WorkerServer, aio, reporter
+from quaestor_actors.worker.aio import shielding
 from quaestor_actors.worker.aio.counting import _Turn
 from quaestor_actors.worker.load import get_gate
 
 DEADLINE_S = 20.0
-FROM_THE_QUEUE = ((SLOT_KEY, b"Worker"),)
 
 
 class Worker:
@@ -41,25 +41,33 @@ class Worker:
         self.ends.release(10)
 
     async def answer_on_loop(self, request, _context):
-        self.begun.append(request)
-        while not self.ends.acquire(blocking=False):  # noqa: ASYNC110 - the test is on another thread
-            await asyncio.sleep(0.005)
-        return request
+        return await asyncio.to_thread(self.answer, request, None)
+
+    async def stream_on_loop(self, request, _context):
+        yield await self.answer_on_loop(request, None)
+        while request == b"cancelled":
+            yield request
+
+    async def collect_on_loop(self, requests, _context):
+        self.begun.append([each async for each in requests])
+        return b""
 
     def build_service(self, kind):
-        if kind.endswith("stream"):
-            handler = grpc.unary_stream_rpc_method_handler(self.stream)
+        if kind.endswith(("stream", "generator")):
+            handler = grpc.unary_stream_rpc_method_handler(self.stream if "stream" in kind else self.stream_on_loop)
+        elif kind.endswith("upload"):
+            handler = grpc.stream_unary_rpc_method_handler(self.collect_on_loop)
         else:
             handler = grpc.unary_unary_rpc_method_handler(self.answer_on_loop if "coroutine" in kind else self.answer)
         return grpc.method_handlers_generic_handler("Test", {"Work": handler})
 
-    def start(self, request, metadata=None):
-        return self.channel.unary_stream("/Test/Work")(request, timeout=DEADLINE_S, metadata=metadata)
+    def start(self, request):
+        return self.channel.unary_stream("/Test/Work")(request, timeout=DEADLINE_S)
 
-    def send(self, request, metadata=None):
+    def send(self, request):
         """Return a call when the server counts it."""
         before = self.load.report().started_requests
-        call = self.start(request, metadata)
+        call = self.start(request)
         wait_until(lambda: self.load.report().started_requests > before, what="the call to arrive")
         return call
 
@@ -93,7 +101,9 @@ def serve(sync_channel, aio_channel):
         yield start
 
 
-@pytest.mark.parametrize("kind", ["sync", "sync stream", "aio function", "aio stream", "aio coroutine"])
+@pytest.mark.parametrize(
+    "kind", ["sync", "sync stream", "aio function", "aio stream", "aio coroutine", "aio generator"]
+)
 def test__calls_above_the_capacity__wait_in_order__also_behind_a_cancelled_one(serve, kind):
     worker = serve(kind)
     worker.tell(has_queue=True)
@@ -108,59 +118,72 @@ def test__calls_above_the_capacity__wait_in_order__also_behind_a_cancelled_one(s
     second = worker.send(b"second")
     worker.expect(b"cancelled", waiting=2)
     cancelled.cancel()
-    if kind in {"aio function", "aio stream"}:
+    if kind.startswith("aio"):
         # The call ends while its thread works on. A load request is a later event of the same loop.
         wait_until(lambda: worker.load.current_requests == 2, what="the server to notice")
         worker.tell()
         assert (worker.begun, len(get_gate(worker.load)._waiting)) == ([b"cancelled"], 2)
         assert worker.load.report().server_stats.current_requests == 3
-    if kind != "aio coroutine":
-        worker.ends.release()
+    worker.ends.release()
     worker.expect(b"cancelled", b"first", waiting=1)
     worker.ends.release(2)
     assert [*first, *second] == [b"first", b"second"]
 
 
 @pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
-def test__capacity__holds_only_with_a_queue__whatever_a_forwarded_mark_says(serve, kind):
+def test__capacity__holds_only_with_a_queue(serve, kind):
     worker = serve(kind)
     worker.tell(has_queue=True)
     worker.tell()
     _calls = [worker.send(b"a"), worker.send(b"a")]
     worker.expect(b"a", waiting=1)
     worker.tell(has_queue=False)
-    _calls += [worker.send(b"free", FROM_THE_QUEUE)]
+    _calls += [worker.send(b"free")]
     worker.expect(b"a", b"free", waiting=1)
     worker.load.request_capacity = 2
     worker.expect(b"a", b"free", b"a", waiting=0)
 
 
-@pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
-def test__server_that_nobody_has_told__goes_by_the_mark_of_an_earlier_client(serve, kind):
-    worker = serve(kind)
-    worker.tell()
-    _calls = [worker.send(b"marked", FROM_THE_QUEUE) for _ in range(2)]
-    worker.expect(b"marked", waiting=1)
-    _calls += [worker.send(b"free")]
-    worker.expect(b"marked", b"free", waiting=1)
+def test__coroutine__ends_with_its_call__if_the_service_has_cancel_on_disconnect(serve):
+    worker = serve("aio coroutine")
+    worker.tell(has_queue=True, cancels_on_disconnect=True)
+    cancelled, _next = worker.send(b"cancelled"), worker.send(b"next")
+    worker.expect(b"cancelled", waiting=1)
+    cancelled.cancel()
+    worker.expect(b"cancelled", b"next", waiting=0)
+
+
+def test__silent_stream_that_is_cancelled_at_last__makes_the_queue_distrust_the_reports(serve, monkeypatch):
+    monkeypatch.setattr(shielding, "ABANDONED_STREAM_S", 0.1)
+    worker = serve("aio generator")
+    worker.tell(has_queue=True)
+    silent = worker.send(b"silent")
+    worker.expect(b"silent", waiting=0)
+    assert not worker.load.report().misses_calls
+    silent.cancel()
+    wait_until(lambda: worker.load.report().misses_calls, what="the end of the stream")
+
+
+def test__coroutine_that_outlasts_its_call__takes_no_part_of_the_requests_for_all(serve):
+    worker, requests = serve("aio upload"), SimpleQueue()
+    worker.tell(has_queue=True)
+    upload = worker.channel.stream_unary("/Test/Work")
+    requests.put(b"part")
+    cancelled = upload.future(iter(requests.get, None))
+    wait_until(lambda: worker.load.current_requests, what="the call")
+    cancelled.cancel()
+    requests.put(None)
+    upload(iter([b"all"]), timeout=DEADLINE_S)
+    assert worker.begun == [[b"all"]]
 
 
 @pytest.mark.parametrize("kind", ["sync", "aio coroutine"])
 @pytest.mark.parametrize(
-    ("other", "has_queue", "metadata", "is_held"),
-    [
-        ("same load", True, None, True),
-        ("same load", None, None, False),
-        ("same load", None, FROM_THE_QUEUE, True),
-        ("same load", None, ((SLOT_KEY, b"Front"),), False),
-        ("same load", False, FROM_THE_QUEUE, False),
-        ("own load", True, None, False),
-        ("own load", True, FROM_THE_QUEUE, True),
-        ("own load", False, FROM_THE_QUEUE, False),
-    ],
+    ("other", "has_queue", "is_held"),
+    [("same load", True, True), ("same load", None, False), ("own load", True, False)],
 )
 def test__server_without_count_requests__holds_back_the_calls_whose_load_it_knows(
-    start_server, kind, other, has_queue, metadata, is_held
+    start_server, kind, other, has_queue, is_held
 ):
     worker = Worker()
     loads = {"Worker": worker.load, "Other": worker.load if other == "same load" else ServiceLoad()}
@@ -169,7 +192,8 @@ def test__server_without_count_requests__holds_back_the_calls_whose_load_it_know
     reporter.find_load(loads, "", load_reporting_pb2.LoadReportRequest(service_name="Worker", has_queue=has_queue))
     reported = [0]
     worker.load.on_change(lambda: reported.append(worker.load.report().server_stats.current_requests))
-    calls = [worker.start(b"a", metadata) for _ in range(2)]
+    assert worker.load.report().misses_calls == (other == "own load")
+    calls = [worker.start(b"a") for _ in range(2)]
     worker.expect(*[b"a"] * (2 - is_held), waiting=is_held)
     wait_until(lambda: max(reported) == 2 * is_held, what="a report of the calls")
     worker.ends.release(2)

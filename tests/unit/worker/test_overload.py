@@ -12,8 +12,9 @@ import grpc
 import pytest
 from testbed.waiting import wait_until
 
+from quaestor_actors.client import ServiceLocation
 from quaestor_actors.client.connections import Connection
-from quaestor_actors.client.status import read_status
+from quaestor_actors.client.status import name_member, read_status
 from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.util.server_errors import DEADLINE_REFUSAL
 from quaestor_actors.worker import CountRequests, ServiceLoad, aio, overload
@@ -78,11 +79,12 @@ def service(work):
 
 def call(port, request=b"a", **options):
     """Return the status of a call that fails. A refusal is one that a channel knows as such."""
-    with grpc.insecure_channel(f"127.0.0.1:{port}") as channel:
+    location = ServiceLocation("Test", "127.0.0.1", port)
+    with grpc.insecure_channel(location.address, name_member(location, ())) as channel:
         grpc.channel_ready_future(channel).result(DEADLINE_S)
         future = channel.unary_unary("/Test/Work").future(request, **options)
         if future.code() is not grpc.StatusCode.DEADLINE_EXCEEDED:
-            assert read_status(future, Connection(None, channel), None).end is End.REFUSED, future
+            assert read_status(future, Connection(location, channel), None).end is End.REFUSED, future
         return future.code(), future.details()
 
 

@@ -33,6 +33,8 @@ from quaestor_actors.rpc.load_reporting_pb2 import LoadReportRequest
 from quaestor_actors.worker import CountRequests, ServiceLoad, WorkerServer, aio, reporter
 from quaestor_actors.worker.load import get_gate
 
+pytestmark = pytest.mark.long
+
 SEEDS = range(examples(500))
 PATIENCE_S = 20
 KINDS = ("unary_unary", "unary_stream", "stream_unary", "stream_stream")
@@ -411,6 +413,9 @@ class Server(grpc.GenericRpcHandler):
         return self.handlers.get(handler_call_details.method)
 
     def add(self, program):
+        # Otherwise a queue keeps the cancellation from a coroutine, which test_gate.py shows.
+        request = LoadReportRequest(service_name="W", cancels_on_disconnect=program.end in CUT_OFF)
+        reporter.find_load({"W": self.load}, "", request)
         path = f"/Test/{len(self.runs)}"
         run = self.runs[path] = Run(program, self.pool)
         if program.end != "unknown method":

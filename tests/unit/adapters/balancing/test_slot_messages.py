@@ -14,7 +14,8 @@ from quaestor_actors.rpc.service_discovery_pb2 import SlotRequest
 
 @pytest.mark.parametrize("end", End)
 def test__each_end__arrives_as_it_was_sent(end):
-    ticket = SimpleNamespace(number=1, member=None, is_cut=False, tries=SimpleNamespace(left_s=0))
+    ticket = SimpleNamespace(number=1, member=None, is_cut=False, is_unavailable=False)
+    ticket.tries = SimpleNamespace(left_s=0, sent=0)
     assert decode_end(describe_end(ticket, end, is_repeated=False)) is end
 
 

@@ -178,15 +178,17 @@ def test__pool__has_a_queue_and_the_limits_that_its_guide_names(options: str, na
     assert load_cluster(Path.cwd(), environ=os.environ).warnings == ()
 
 
-@pytest.mark.parametrize(("program", "cancels"), [("python app.py", False), ("python -m cog.server.http", True)])
-def test__http_pool__finds_its_health_path__and_cancels_only_for_servers_that_stop(program, cancels):
+@pytest.mark.parametrize(
+    ("program", "cancels", "repeats"),
+    [("python app.py", False, False), ("python -m cog.server.http", False, True), ("./llama-server", True, False)],
+)
+def test__http_pool__finds_its_health_path__and_cancels_and_repeats_only_for_a_known_server(program, cancels, repeats):
+    Path("llama-server").touch(0o755)
     answer = quaestor("init", "--pool", "http", "--", *program.split(), "{Port}")
     worker, *_, gateway = written(answer).agents
     assert (worker.probe.kind, worker.probe.path) == (ProbeKind.HTTP, "auto")
-    assert ('"cancels_on_disconnect":true' in gateway.arguments, '"loading_s":300' in gateway.arguments) == (
-        cancels,
-        True,
-    )
+    assert ('"cancels_on_disconnect":true' in gateway.arguments) is cancels
+    assert ('"loading_s":300' in gateway.arguments) is repeats
     assert "keeps sessions or needs WebSockets does not fit" in answer.err
 
 

@@ -380,4 +380,5 @@ def test__dependant_begins_to_fail__serving_members_are_checked_at_once__and_onl
     for is_suspected, checks in ((True, 1), (True, 0), (False, 0), (True, 1)):
         story.feed(Dependencies(is_suspected=is_suspected))
         assert [type(each) for each in story.effects] == [StopProbe, StartProbe] * checks
+        story.health(Health.SERVING)
     assert story.states == [SERVING]

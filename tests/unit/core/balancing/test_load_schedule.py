@@ -14,6 +14,8 @@ from unit.core.balancing.load_schedule_world import EPSILON_S, World
 from quaestor_actors.core.balancing import load_schedule
 from quaestor_actors.core.balancing.load_schedule import LoadPollResult, PollLoad, WatchEndReason, WatchLoad
 
+pytestmark = pytest.mark.long
+
 SLACK_S = 0.15
 """More than the time for two calls to each of a few locations at the lower rate."""
 

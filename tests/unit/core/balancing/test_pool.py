@@ -20,13 +20,14 @@ from quaestor_actors.core.balancing.members import CRASH_SPAN_S, Offer
 from quaestor_actors.core.balancing.pool import IDLE_SILENCE_S, Pool
 from quaestor_actors.core.balancing.pool_views import describe, list_calls, list_holders, measure_member
 from quaestor_actors.core.balancing.slot import SlotState
+from quaestor_actors.core.balancing.supervisors import Supervisors
 from quaestor_actors.core.balancing.timing import AVOID_S, CLIENT_ARRIVAL_S, CLIENT_SILENCE_S, TICK_S
 
 COUNTING = {"failed_requests": 0}
 
 
 def queue_of(**capacities):
-    queue = Pool([], max_waiting=1000)
+    queue = Pool([], max_waiting=1000, cancels_on_disconnect=True)
     offer(queue, **capacities)
     return queue
 
@@ -348,11 +349,36 @@ def test__silent_client__loses_its_slot__and_has_its_call_counted_when_it_is_bac
     assert [each.record.result for each in queue.collect_ended()] == ["answered"] * 2
 
 
+def test__call_at_a_member_that_may_work_on__keeps_its_slot_beyond_its_deadline_and_its_clients_silence():
+    offer(queue := Pool([], max_waiting=1000), a=1)
+    queue.claim(late := make_call(client=connect(queue, sends_receipts=True), deadline=1), "a", now=0)
+    waiting = enter(queue)
+    assert tick(queue, TICK_S, times=round(2 * CLIENT_SILENCE_S / TICK_S)) == [AskForPing(late.client)]
+    assert leave(queue, late, 7, End.LATE) == [waiting]
+    assert [each.record.result for each in queue.collect_ended()] == ["expired_running"]
+
+
+def test__loose_call__takes_room__until_its_client_is_back__or_the_process_is_another__or_nobody_replaces_that():
+    offer(queue := Pool([], max_waiting=1000), a=1)
+    first, second, third, fourth = enter(queue, client=connect(queue), id="1"), *(enter(queue) for _ in range(3))
+    queue.disconnect(first.client, now=1)
+    assert grant(queue, 1) == []
+    queue.claim(back := make_call(client=connect(queue), id="1", number=first.number), "a", now=2)
+    assert leave(queue, back, 3) == [second]
+    assert leave(queue, second, 4, End.LOST) == []
+    queue.set_members({"a": Offer(1, incarnation=2)}, now=5)
+    assert grant(queue, 5) == [third]
+    assert leave(queue, third, 6, End.CANCELLED) == []
+    for now, granted in (60, []), (80, [fourth]):
+        Supervisors(queue, 1).tick(now)
+        assert grant(queue, now) == granted
+
+
 def test__ejection__learns_what_a_member_has_begun__by_the_network_of_the_client():
     queue = queue_of(a=1)
     for now, end in enumerate(sorted(End, key=lambda each: each is End.FAILED)):
         leave(queue, enter(queue, 100 * now, client=Client(network="here")), 100 * now + 1, end)
-    assert [each[:3] for each in judge(queue)] == [("here", "a", end) for end in (*ANSWERS, End.FAILED)]
+    assert [each[:3] for each in judge(queue)] == [("here", "a", end) for end in (*ANSWERS, End.LATE, End.FAILED)]
     expired = enter(queue, 1000, deadline=1001, client=(client := connect(queue, network="there")))
     tick(queue, 1001.01)
     leave(queue, expired, 1001.02, End.EXPIRED_RUNNING)

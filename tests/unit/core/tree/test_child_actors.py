@@ -208,6 +208,13 @@ def test__reconfigured__removed_actor_that_does_not_stop__is_killed() -> None:
     assert story.effects == (KillChild(name="agent", incarnation=1),)
 
 
+def test__reconfigured__removed_actor_whose_member_has_a_caller__gets_its_time_anew() -> None:
+    story = Story().running().tell(ChildrenReconfigured(specs=(REGISTRY, BALANCER)))
+    assert story.tell(ActorDeadlinePassed(awaiting_callers=frozenset({"agent"})), after_s=50).effects == ()
+    assert story.tell(ActorDeadlinePassed(), after_s=1).effects == ()
+    assert story.tell(ActorDeadlinePassed(), after_s=50).effects == (KillChild(name="agent", incarnation=1),)
+
+
 def test__reconfigured__removed_actor_that_backs_off__disappears_at_once() -> None:
     story = Story().running().ended("agent").ended("agent").tell(ChildrenReconfigured(specs=(REGISTRY, BALANCER)))
     assert (story.effects, list(story.state.children)) == ((), ["registry", "balancer"])
