@@ -15,7 +15,7 @@ import re
 import socket
 import ssl
 import struct
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Callable
 from contextlib import closing, suppress
 from http import HTTPStatus
 from time import monotonic
@@ -67,6 +67,8 @@ class MemberConnection(asyncio.Protocol):
         """When the last byte of the request was written."""
         self._may_be_complete = False
         """The member has closed the connection, and nothing else marks the end of the body."""
+        self.on_closed: Callable[[], object] = lambda: None
+        """Hears of that at once. `read` first finds out whether the member lives."""
         self.beginning = b""
         """The first `KEPT_BYTES` of the body."""
         self._ending = b"\n"
@@ -257,6 +259,8 @@ class MemberConnection(asyncio.Protocol):
         self.is_path_lost |= isinstance(exc, OSError) and exc.errno in {errno.ETIMEDOUT, errno.EHOSTUNREACH}
         self._failure = self._failure or _CUT_OFF
         self._has_news.set()
+        if self._may_be_complete:
+            self.on_closed()
 
     def pause_writing(self) -> None:
         self._has_room.clear()

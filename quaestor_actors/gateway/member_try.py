@@ -61,14 +61,14 @@ class MemberTry:
         self.is_turned_away = False
         """The member has answered with 503, and the request should wait for another slot."""
         self._is_served = False
-        """Whether the caller has stayed until the stream said that it is done."""
+        """Whether the caller has stayed until the stream said that it is done, or the member closed the connection."""
         self._piece_at, self._pause_s = math.inf, 0.0
         """When the last piece of the answer has come, and the longest time between two."""
 
     @property
     def has_answered(self) -> bool:
         """Whether more has come than a head, which many servers send before they work."""
-        return self._piece_at < math.inf or self._is_listening
+        return self._piece_at < math.inf or self._is_listening or self._is_served
 
     async def run(self, *, may_repeat: bool) -> End:
         """Raise a `Refusal`, an `UnreachedError` or a `BrokenAnswerError`."""
@@ -93,7 +93,7 @@ class MemberTry:
             return End.UNREAD
 
     def lose_caller(self) -> None:
-        if self._member is not None and self._is_running:
+        if self._member is not None and self._is_running and not self._member.transport.is_closing():
             if self._spec.cancels_on_disconnect:
                 self._member.hang_up()
             if self._member.status:
@@ -151,6 +151,7 @@ class MemberTry:
         may_repeat = may_repeat or self._spec.loading_s > 0
         member = self._member = await self._exchange.send_to(self._loan.member.location, may_repeat=may_repeat)
         stack.callback(member.close)
+        member.on_closed, self._is_served = self._on_closed, False
         await member.read_head()
         return member
 
@@ -174,11 +175,15 @@ class MemberTry:
         elif not self._exchange.has_caller:
             self._abandon_stream(member, has_pace=has_pace)
 
+    def _on_closed(self) -> None:
+        self._is_served |= self._is_running and self._exchange.has_caller and not self._exchange.lags
+
     def _name_end(self, member: MemberConnection) -> End:
+        has_left = not (self._exchange.has_caller or self._is_served)
         if member.status >= HTTPStatus.INTERNAL_SERVER_ERROR:
             # It may only say that it was cancelled.
-            return End.FAILED if self._exchange.has_caller or not self._spec.cancels_on_disconnect else End.UNREAD
-        if not self._exchange.has_caller:
+            return End.UNREAD if has_left and self._spec.cancels_on_disconnect else End.FAILED
+        if has_left:
             return End.UNREAD
         return End.REJECTED if member.status >= HTTPStatus.BAD_REQUEST else End.ANSWERED
 

@@ -118,6 +118,12 @@ class _Handler(BaseHTTPRequestHandler):
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\nhalf")
         self.server.close()
 
+    def answer_bare(self):
+        """Send a status together with the end of the connection, and then be slow to take the next connection."""
+        self.server.shutdown()
+        self.connection.send(b"HTTP/1.0 %b OK\r\n\r\n" % self.path[-3:].encode(), socket.MSG_MORE)
+        self.connection.shutdown(socket.SHUT_WR)
+
     def answer_quiet(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Type: text/event-stream\r\n\r\ndata: hello\n\n")
         self.answer_watching()

@@ -32,6 +32,18 @@ def test__caller_that_leaves_at_the_last_event_of_a_stream__is_answered(make_poo
 
 
 @pytest.mark.long
+@pytest.mark.parametrize(("status", "cancels", "result"), [(200, False, "answered"), (500, True, "failed")])
+def test__caller_that_leaves_after_its_member_has_closed_the_connection__has_not_cancelled(
+    make_pool, status, cancels, result
+):
+    pool = make_pool(cancels_on_disconnect=cancels)
+    caller = pool.send(f"POST /bare/{status}")
+    assert caller.read_head().status == status
+    caller.close()
+    pool.expect_results(**{result: 1})
+
+
+@pytest.mark.long
 def test__member_that_sends_only_heads__is_found_stuck__although_each_stream_is_closed(make_pool):
     pool = make_pool(max_call_s=2, cancels_on_disconnect=True)
     for count in range(1, 4):
