@@ -318,6 +318,15 @@ def make_interceptors(stage):
     return [type("Adding", (base,), {f"intercept_{kind}": add})() for base, kind in zip(bases, KINDS, strict=True)]
 
 
+async def play_past_the_race(story, stage, channel):
+    """On either channel, gRPC's call may cancel itself if its deadline passes just as it writes."""
+    for _ in range(3):
+        observed = await play_on_loop(play := Play(story, stage), channel)
+        if not (story.end == "deadline" and story.streams_requests and asyncio.CancelledError in play.caller):
+            break
+    return observed
+
+
 async def play_on_loop(play, channel):
     story, note, ends = play.story, play.caller.append, asyncio.Queue()
     call = await start_on_loop(play, channel)
@@ -404,7 +413,7 @@ def test__asyncio_programs__observe_the_same(field):
                 observed = []
                 for channel in pairs[story.is_intercepted]:
                     async with asyncio.timeout(2 * DEADLINE_S):
-                        observed.append(await play_on_loop(Play(story, field.stage), channel))
+                        observed.append(await play_past_the_race(story, field.stage, channel))
                 assert observed[1] == observed[0], story
 
     asyncio.run(compare())

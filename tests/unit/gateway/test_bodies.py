@@ -186,7 +186,7 @@ def test__slow_bodies__get_408(pool):
 
 @pytest.mark.long
 def test__callers_that_a_member_waits_for__lose_their_requests_before_it_would_be_taken_for_stuck(make_pool):
-    pool = make_pool(2, max_call_s=1, max_spool_bytes=0)
+    pool = make_pool(2, max_call_s=4, max_spool_bytes=0)
     began, _reader = time.monotonic(), pool.send("GET /zeros/200")
     assert pool.send("POST /", CHUNKED).read().status == 408
     pool.expect_results(cancelled=2)

@@ -42,7 +42,8 @@ def test__shortest_first__small_body_passes_a_large_one__also_without_a_length(m
         caller.socket.sendall(b"%x\r\n%b\r\n0\r\n\r\n" % (size, bytes(size)))
         return caller
 
-    for size in 1, 300, 1, 300:
+    # From three calls of a size on, the queue overlooks one that a pause has made long.
+    for size in (1, 300) * 3:
         send(size).read_echo()
     callers = pool.fill()
     for size in 300, 1:
