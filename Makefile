@@ -17,8 +17,8 @@ OF_TESTS := pyproject.toml --all-extras --group test --group tools --group relea
 # No worker that dies is replaced: pytest-xdist 3.8 may then wait for ever (its issue 1378); so the run fails, and ends.
 PYTEST := pytest --dist loadfile --no-loadscope-reorder --max-worker-restart 0
 CPUS := $(shell nproc)
-# Tests that start processes often wait for them: two for each CPU keep it busy.
-PYTEST_WITH_PROCESSES := $(PYTEST) -n $(shell expr 2 '*' $(CPUS))
+# Tests that start processes often wait for them: three for two CPUs keep these busy. More starve a slow machine.
+PYTEST_WITH_PROCESSES := $(PYTEST) -n $(shell expr '(' 3 '*' $(CPUS) + 1 ')' / 2)
 
 .PHONY: help run test test-long test-before-release test-latest test-newest test-lowest test-libraries test-conda test-sample test-debian-etcd check lint \
   bench figures outages histories limits models nightly coverage soak versions clients screenshots \
@@ -76,7 +76,7 @@ test-lowest:
 # The clients in Node.js and Go, the models of a pool and the core show nothing of these libraries. The tests of
 # tests/e2e/pool that are left out show nothing more of them than the others there.
 test-libraries: $(TEST_READY) $(GRPCURL)
-	$(BIN)/python -m $(PYTEST) -n $(shell expr $(CPUS) + 1) -m "$(LIBRARY_MARKS)" @tests/main_job.txt --deselect tests/e2e/guides \
+	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "$(LIBRARY_MARKS)" @tests/main_job.txt --deselect tests/e2e/guides \
 	  --deselect tests/unit/core $(patsubst %,--deselect tests/unit/client/test_%.py,node_client go_client pool_model supervised_pool_model gevent) \
 	  $(addprefix --deselect tests/e2e/pool/test_,demand.py front_door.py health.py llama_server.py lost_paths.py place_of_the_queue.py http.py::test__first_example)
 	$(BIN)/python -m $(PYTEST_WITH_PROCESSES) -m "not long" $(LIBRARY_TESTS)

@@ -50,7 +50,8 @@ with pytest.MonkeyPatch.context() as _patch:
 collect_ignore = ["e2e/limits"]
 """These change the control groups and services of their machine, so they run only if they are named: `make limits`."""
 
-LONGEST = ("repo/packaging", "e2e/guides", "e2e/pool")
+HEAVY = ("repo/packaging", "e2e/guides", "e2e/pool")
+"""Directories of the files that need the CPUs most. They are spread among the long ones, or they starve each other."""
 LONG = ("e2e", "unit/actors/alerts", "unit/client", "unit/daemon/launcher")
 """Directories of the files that take longest: they begin first, so that no process is left with one at the end."""
 
@@ -102,12 +103,15 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("--not-quick"):
         quick = tuple(path if path.endswith(".py") else f"{path}/" for path in config.getini("testpaths"))
         items[:] = [each for each in items if each.get_closest_marker("long") or not each.nodeid.startswith(quick)]
-    items.sort(key=lambda item: _rank(item.path))
+    paths = {each.path for each in items}
+    places = _spread(paths, HEAVY)
+    places |= _spread(paths - places.keys(), LONG)
+    items.sort(key=lambda item: places.get(item.path, 1.0))
 
 
-def _rank(path: Path) -> tuple[int, str]:
-    for rank, directories in enumerate((LONGEST, LONG)):
-        if any(f"/tests/{each}/" in str(path) for each in directories):
-            # The order of their names mixes directories that mostly wait with those that keep a CPU busy.
-            return rank, f"{path.name} {path}"
-    return 2, ""
+def _spread(paths: set[Path], directories: tuple[str, ...]) -> dict[Path, float]:
+    """Give the files in these directories places from 0 to 1, at equal distances."""
+    chosen = [path for path in paths if any(f"/tests/{each}/" in str(path) for each in directories)]
+    # The order of their names mixes directories that mostly wait with those that keep a CPU busy.
+    chosen.sort(key=lambda path: (path.name, path))
+    return {path: number / len(chosen) for number, path in enumerate(chosen)}

@@ -227,6 +227,7 @@ def test__api__drains_a_host_without_etcd(make: Make, tmp_path: Path) -> None:
     wait_until(lambda: discover(second, "Web") == {"a2"}, PATIENCE_S, "the member in discovery")
 
 
+@pytest.mark.before_release
 def test__two_drains_at_once__one_is_refused(make: Make) -> None:
     hosts = make(2, server())
     start_hosts(hosts)

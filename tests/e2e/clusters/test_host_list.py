@@ -80,6 +80,7 @@ def test__host_is_added_and_removed__nothing_restarts(make_three):
     wait_until(lambda: read_pids(first) == before, PATIENCE_S, "the same processes as at first")
 
 
+@pytest.mark.before_release
 def test__lone_host__gets_a_second_one_and_keeps_its_members(make_three):
     first, second, *_ = make_three(1)
     first.launch()

@@ -150,7 +150,7 @@ def test__backup_and_restore__bring_the_data_back_after_a_total_loss(
     assert await_leader(groups, VERSION) > token
 
 
-@pytest.mark.parametrize("version", ["0.2.0", "0.4.0"])
+@pytest.mark.parametrize("version", [pytest.param("0.2.0", marks=pytest.mark.before_release), "0.4.0"])
 def test__upgrade_and_downgrade__keep_members_leader_and_data(
     version: str, groups: Groups, reader: Shell, tmp_path: Path
 ) -> None:
@@ -182,6 +182,7 @@ def test__upgrade_and_downgrade__keep_members_leader_and_data(
     assert (list_kept(reader, before), read_stored(reader)) == (lasting, stored)
 
 
+@pytest.mark.before_release
 def test__upgrade_from_0_1_0_and_downgrade__keep_the_members(reader: Shell, tmp_path: Path) -> None:
     old = build_command(unpack_release("0.1.0", tmp_path / "released"))
     (tmp_path / "quaestor.cluster.config.yml").write_text(CONFIGURATION)

@@ -14,7 +14,7 @@ pytestmark = pytest.mark.long
 GUIDE = ROOT / "docs" / "guides" / "moving.md"
 
 
-@pytest.mark.parametrize("tool", ["supervisord", "pm2", "systemd"])
+@pytest.mark.parametrize("tool", ["supervisord", "pm2", pytest.param("systemd", marks=pytest.mark.before_release)])
 def test__moving__ends_with_a_running_cluster(reader: Shell, tmp_path: Path, tool: str) -> None:
     follow(read_sections(GUIDE, f"From {tool}", "Read the notes", "Switch over"), reader, folder=tmp_path, given={})
     (member,) = read_status(reader)["members"]

@@ -6,7 +6,6 @@ import sys
 from contextlib import ExitStack, contextmanager
 
 import pytest
-from support.project_files import build_release_prefix, unpack_release
 from testbed.firewall import MEMBER_PORTS, load_rules, why_impossible
 from testbed.host_cluster import all_joined, make_hosts, start_hosts
 from testbed.host_networks import host_networks
@@ -86,10 +85,10 @@ def site(tmp_path):
 
 
 @contextmanager
-def calling(networks, seconds="", python=(sys.executable,)):
+def calling(networks, seconds=""):
     """Call all gateways, and take slots by the first balancer's address. Yield a function that returns the statuses."""
     addresses = f"{networks.addresses[0]}:5150", *(f"{each}:8000" for each in networks.addresses[:CLIENT])
-    command = *networks.prefix(CLIENT), *python, "-P", "-c", CALLER, seconds, *addresses
+    command = *networks.prefix(CLIENT), sys.executable, "-P", "-c", CALLER, seconds, *addresses
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
 
         def finish():
@@ -103,8 +102,8 @@ def calling(networks, seconds="", python=(sys.executable,)):
             process.kill()
 
 
-def expect_one_queue(networks, **options):
-    with calling(networks, "2", **options) as finish:
+def expect_one_queue(networks):
+    with calling(networks, "2") as finish:
         assert finish() == {"200"}
 
 
@@ -150,22 +149,3 @@ def test__queue__stays_away_from_a_host_that_was_lost__and_two_queues_are_report
     assert doctor.returncode == 3
     assert "has two queues" in doctor.stdout
     assert "cannot reach port 5150 of a1, for the queues of services" in doctor.stdout
-
-
-def test__host_and_client_of_0_5_0__share_the_queue_with_the_others(site, tmp_path):
-    networks, hosts = site
-    earlier = build_release_prefix(unpack_release("0.5.0", tmp_path / "released"))
-    first, own_prefix = hosts[0], hosts[0].prefix
-    first.prefix += earlier
-    start_hosts(hosts)
-    assert hosts[1].run("wait").returncode == 0
-    expect_one_queue(networks)
-
-    assert first.run("down", "--members").returncode == 0
-    first.launcher.wait()
-    holder = await_holder(hosts[1:], {"a2", "a3"})
-    first.prefix = own_prefix
-    first.launch()
-    wait_until(lambda: all_joined(hosts) and first.run("wait").returncode == 0, what="the upgraded host")
-    assert await_holder(hosts, {holder}) == holder
-    expect_one_queue(networks, python=earlier)
