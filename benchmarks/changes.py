@@ -37,7 +37,7 @@ from testbed.host_cluster import HostCluster, make_hosts, start_hosts
 from testbed.ports import free_port
 
 CHANNELS = {"retried": {"per_second": 200, "idempotent": True}, "tried once": {"per_second": 40}}
-"""The first has the defaults of the SDK."""
+"""The second has the defaults of the SDK."""
 DEADLINE_S = 15.0
 """A service that is not whole so long after a bad change took effect is given up."""
 PATIENCE_S = 60.0

@@ -240,7 +240,7 @@ class _BalancedChannel(BaseChannel, grpc.Channel):
 
     def start_call(self, call: _Call, way: str) -> BalancedCall:
         runner = CallRunner(self.router, call.tries, ask=self._ask, send=partial(call.send, way))
-        if call.method.kind.endswith("stream"):
+        if call.tries.streams_responses:
             call.deserializer = runner.watch_responses(call.deserializer)
         started = BalancedCall(runner)
         try:

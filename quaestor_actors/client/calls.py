@@ -60,7 +60,7 @@ class CallRunner:
         self._followed: Attempt[grpc.Channel] | None = None
         """The current try, if it is followed, and its caller still waits."""
         self._reading = threading.Lock()
-        self._is_stream = self._has_answer = False
+        self._has_answer = False
 
     def __repr__(self) -> str:
         return "<call that waits for a location>" if self._call is None else repr(self._call)
@@ -71,7 +71,6 @@ class CallRunner:
 
     def watch_responses(self, deserializer: Codec) -> Codec:
         """Return the deserializer for a stream. gRPC calls it before it tells of the stream's end."""
-        self._is_stream = True
         # gRPC's call keeps the function, and a cycle would keep the request until a garbage collection.
         return partial(CallRunner._receive, weakref.proxy(self), deserializer)
 
@@ -165,7 +164,7 @@ class CallRunner:
             self._router.leave(attempt, has_answer=self._has_answer)
         if not (attempt.is_followed and self.tries.has_all_requests):
             call.cancel()
-        elif self._is_stream:
+        elif self.tries.streams_responses:
             _limit(call, ABANDONED_STREAM_S, call.cancel)
             threading.Thread(target=self._read_to_end, args=(call,), name="responses", daemon=True).start()
 

@@ -212,6 +212,11 @@ class Member:
         return self.load.shows_work or self.siblings.cancels_on_disconnect
 
     @property
+    def is_trusted(self) -> bool:
+        """Whether `cancelOnDisconnect` alone says that a cancelled call ends, because no report shows that."""
+        return self.may_cancel and not self.load.shows_work
+
+    @property
     def loose(self) -> Sequence[Slot]:
         return () if self.may_cancel else self.given_up
 
@@ -271,7 +276,7 @@ class Member:
         self._book(slot, -1)
         slot.state = state
         self._book(slot, 1)
-        if len(self.given_up) > MAX_UNSEEN and self.may_cancel and not self.load.shows_work:
+        if len(self.given_up) > MAX_UNSEEN and self.is_trusted:
             # The first stays, because it may be the call that the others are stuck behind.
             self.move(self.given_up[1], SlotEvent.MISSED, now)
 
@@ -288,7 +293,7 @@ class Member:
         elif slot.is_cut:
             # A process that dies may still accept a connection, and would take the next request with it.
             self.refuses_until = now + CRASH_SPAN_S
-        if self.may_cancel and not self.load.shows_work:
+        if self.is_trusted:
             # Nothing else shows that given-up calls have ended. The latest may have run beside this one.
             self.forget_given_up(now, kept=1)
 
@@ -340,7 +345,7 @@ class Members(dict[str, Member]):
             if not member.is_offered:
                 # It may be another process.
                 member.used_at = now
-                if member.may_cancel and not member.load.shows_work:
+                if member.is_trusted:
                     member.forget_given_up(now)
             if member.offered_at == -math.inf or offer.incarnation != member.offer.incarnation:
                 if member.loose and member.offered_at > -math.inf:
