@@ -1,4 +1,4 @@
-"""Measures stored requests: what kills and deploys cost them, and what 10,000 of them cost a gateway.
+"""Measures stored requests: what kills, deploys, waiting clients and a slow disk cost, and 10,000 of them.
 
 Exit code: 0 if every target is kept; 1 if one is not; 2 if something could not be measured; 130 after Ctrl+C.
 """
@@ -6,6 +6,7 @@ Exit code: 0 if every target is kept; 1 if one is not; 2 if something could not 
 from __future__ import annotations
 
 import argparse
+import asyncio
 import json
 import os
 import random
@@ -27,6 +28,7 @@ from typing import Any
 import psutil
 from balancing.children import ChildError
 from balancing.goals import Goal, is_broken
+from balancing.stored_load import measure_load
 from balancing.web_pool import SETTLE_S, read_gateway_mb, run_cluster
 from balancing.whole_run import BROKEN_GOAL, conditions, run
 from testbed.cluster import Cluster
@@ -216,9 +218,10 @@ def _measure_many(directory: Path, count: int) -> Iterator[Goal]:
         yield from _compare(pools, locations, "answered")
 
 
-def _measure(directory: Path, count: int, seed: int) -> int:
+def _measure(directory: Path, count: int, soak_minutes: float, seed: int) -> int:
     print(conditions())
     goals = [*_measure_faults(directory, seed), *_measure_many(directory, count)]
+    goals += asyncio.run(measure_load(directory, soak_minutes, seed))
     print("\ntargets", *(each.line for each in goals), sep="\n")
     return BROKEN_GOAL if is_broken(goals) else 0
 
@@ -229,9 +232,10 @@ def main() -> int:
     parser.add_argument(
         "--count", type=int, default=10_000, help="the stored requests of the large pool (default: 10000)"
     )
-    parser.add_argument("--seed", type=int, default=1, help="for the order and the times of the kills (default: 1)")
+    parser.add_argument("--soak-minutes", type=float, default=20, help="the length of the soak (default: 20)")
+    parser.add_argument("--seed", type=int, default=1, help="for the times of kills and calls (default: 1)")
     given = parser.parse_args()
-    return run(lambda directory: _measure(directory, given.count, given.seed))
+    return run(lambda directory: _measure(directory, given.count, given.soak_minutes, given.seed))
 
 
 if __name__ == "__main__":

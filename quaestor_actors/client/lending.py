@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
+from collections.abc import Sequence
 from concurrent.futures import Future
 from contextlib import closing
 from types import TracebackType
@@ -95,28 +96,28 @@ class Lender(BaseRouter):
         self._watches.loop, slots = asyncio.get_running_loop(), self.watch.slots
         slots.call_when_answered(slots.enter(tries, avoided=(), is_background=is_background), wake)
 
-    def withdraw(self, tries: CallTries, end: End = End.WITHDRAWN, *, is_repeated: bool) -> None:
-        """End the wait of a stored call, if it still waits. With `is_repeated`, it is counted when it comes again."""
+    def withdraw(self, tries: CallTries) -> None:
+        """End the wait of a stored call, if it still waits, without counting the call."""
         if (ticket := self.watch.slots.tickets.get(tries.ticket_number)) is not None and ticket.used_at is None:
-            self.watch.slots.leave(ticket, end, is_repeated=is_repeated)
+            self.watch.slots.leave(ticket, End.WITHDRAWN, is_repeated=True)
         tries.is_uncounted = False
 
-    async def find_place(self, tries: CallTries) -> int:
-        """Return 1 for the call that is next. If the balancer does not tell, only this lender's calls count."""
-        slots = self.watch.slots
+    async def find_places(self, calls: Sequence[CallTries]) -> list[int]:
+        """Return 1 for the call that is next. If the balancer does not tell, only this lender's calls count.
+
+        Ask only one such question at a time.
+        """
+        slots, numbers, told = self.watch.slots, [each.ticket_number for each in calls], Future[dict[int, int]]()
         with self.watch.lock:
-            if (ticket := slots.tickets.get(tries.ticket_number)) is None or not ticket.is_waiting:
-                return 1
-            own_place, place = slots.count_place(ticket), ticket.next_place or Future()
-            if not slots.link.is_heard:
-                return own_place
-            ticket.next_place = place
-            slots.link.send(SlotRequest(place_of=ticket.number))
-        await wait_on_loop(wait_for_future(PLACE_TIMEOUT_S, place))
-        if not place.done():
-            # Otherwise each further question would add a callback.
-            ticket.next_place = None
-        return place.result() if place.done() else own_place
+            tickets = filter(None, map(slots.tickets.get, numbers))
+            places = {each.number: slots.count_place(each) for each in tickets if each.is_waiting}
+            if is_asked := places and slots.link.is_heard:
+                slots.next_places = told
+                slots.link.send(SlotRequest(place_of=list(places)))
+        if is_asked:
+            await wait_on_loop(wait_for_future(PLACE_TIMEOUT_S, told))
+            places |= told.result() if told.done() else {}
+        return [places.get(each, 1) for each in numbers]
 
     def estimate_wait_s(self) -> float:
         """Return how long a new call would wait, by this lender's calls. The oldest also shows those of others."""

@@ -43,7 +43,7 @@ def describe_ticket(ticket: Ticket, now: float) -> SlotRequest:
     tries, request = ticket.tries, _describe_call(ticket.tries, ticket.measure_work_s(now), now)
     timeout_ms = (ticket.deadline - tries.began_at) * 1000
     request.call, request.place = ticket.number, ticket.turn.since
-    limit_ms = math.ceil(timeout_ms) if timeout_ms < _MAX_UINT32 else 0
+    limit_ms = max(0, math.ceil(timeout_ms)) if timeout_ms < _MAX_UINT32 else 0
     request.timeout_ms, request.max_wait_ms = (limit_ms, 0) if tries.limits_work else (0, limit_ms)
     request.is_background, request.patience_ms = ticket.turn.is_background, _to_ms(tries.patience_s)
     request.input, request.left_ms, request.is_left = tries.input, _to_ms(tries.left_s), ticket.is_left
@@ -83,4 +83,4 @@ def _describe_call(tries: CallTries, worked_s: float, now: float) -> SlotRequest
 
 
 def _to_ms(seconds: float) -> int:
-    return min(int(seconds * 1000), _MAX_UINT32)
+    return max(0, min(int(seconds * 1000), _MAX_UINT32))

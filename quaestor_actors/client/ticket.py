@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection
-from concurrent.futures import Future
 from dataclasses import dataclass
 
 from quaestor_actors.client.choice import Member
@@ -54,8 +53,6 @@ class Ticket:
     """Not 0: its slot may go to the next call, which has so long to use it."""
     unproven_s: float = math.inf
     """For how long its member has been offered, if that has not yet answered such a request of a gateway."""
-    next_place: Future[int] | None = None
-    """Gets the balancer's answer to the open question for its place."""
     used_at: float | None = None
     overrun: str = ""
     """Why its member is being ended, if that is because of this call."""

@@ -108,6 +108,8 @@ class Sign(StrEnum):
     NO_ROOM = "has found no room on disk"
     STORE_FULL = "has found no room for stored requests"
     STORE_AWAY = "has failed to use the directory of its stored requests"
+    STORE_SLOW = "has waited for the disk of its stored requests"
+    KEYS_AWAY = "has refused new Idempotency-Keys, because another host may have them"
 
     @property
     def remedy(self) -> str:
@@ -115,6 +117,10 @@ class Sign(StrEnum):
             return "let clients DELETE the responses that they have, or make room; the gateway's log has the cause"
         if self is Sign.STORE_AWAY:
             return "requests with `Prefer: respond-async` may get 503 meanwhile; the gateway's log has the cause"
+        if self is Sign.STORE_SLOW:
+            return "new submissions get 503 meanwhile; find what else uses that disk or the CPUs, or mount a faster one"
+        if self is Sign.KEYS_AWAY:
+            return "each host's gateway must run, with `async: true`; bring the host back, or remove it"
         if self is Sign.NO_ROOM:
             return "slow clients hold members meanwhile; the gateway's log has the directory and the cause"
         return (
@@ -135,8 +141,10 @@ def describe_drain(requests: int | None) -> str:
     return f"{_DRAINED}, and finishes {requests} request{'s' * (requests > 1)}" if requests else _DRAINED
 
 
-def read_signs(status: str) -> list[Sign]:
-    return [each for each in Sign if is_gateway(status) and each in status.split("; ")]
+def read_signs(status: str) -> list[tuple[Sign, str]]:
+    """Return each with its remark, which may add a directory."""
+    remarks = status.split("; ") if is_gateway(status) else []
+    return [(sign, each) for sign in Sign for each in remarks if each.startswith(sign)]
 
 
 def read_drain(status: str) -> str | None:

@@ -7,12 +7,14 @@ since the epoch.
 
 from __future__ import annotations
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from enum import StrEnum, auto
 from hashlib import sha256
 from http import HTTPStatus
+from operator import attrgetter
 from typing import NamedTuple
 
 from quaestor_actors.core.gateway import GatewaySpec
@@ -24,6 +26,10 @@ MAX_WAITING = 15_000
 """Of those. A new balancer gets them all at once, and must respond again before the gateway takes it for hung."""
 RECORD_BYTES = 8_000
 """What each request counts beside its body or its answer: the disk gives each file whole blocks."""
+
+_MAX_TIME, _MAX_BYTES, _MAX_COUNT = 1e11, 2**62, 100_000
+_DIGEST = re.compile("([0-9a-f]{2}){0,32}")
+_ERRORS = frozenset(each for each in HTTPStatus if each >= HTTPStatus.BAD_REQUEST)
 
 
 class State(StrEnum):
@@ -43,7 +49,9 @@ class Part(StrEnum):
 
 class Step(StrEnum):
     START = auto()
-    """The request has a slot. It is sent only after this step is on the disk."""
+    """Has the disk say that the request runs. It still waits, so that no slot is held for the write."""
+    SEND = auto()
+    """The request has a slot, and START is on the disk. This step writes nothing."""
     RETURN = auto()
     """The member has not begun the request."""
     REPEAT = auto()
@@ -64,6 +72,8 @@ class Outcome:
     text: str = ""
     file_bytes: int = 0
     """Those of the answer's file."""
+    checksums: str = ""
+    """Those of that file's pieces, and then one of the status and the trailers. 0.6.0 has stored none."""
     trailers: tuple[tuple[str, str], ...] = ()
 
 
@@ -92,12 +102,14 @@ class StoredRequest:
     """That of its body."""
     file_bytes: int = 0
     """Those of the request's file."""
+    checksums: str = ""
+    """Those of that file's pieces. 0.6.0 has stored none."""
     input: str = ""
     """The digest by which a queue knows its repeats."""
     key: str = ""
     """The digest of its `Idempotency-Key`."""
     proof: str = ""
-    """A digest of the `input` and of all credentials. A repeat must have the same, to get the location."""
+    """A digest of the `input` and of the headers. A repeat must have the same, to get the location."""
     location: str = ""
     """Only with a `key`, because each repeat must get the same."""
     is_background: bool = False
@@ -114,6 +126,25 @@ class StoredRequest:
         """Return when it ceases to wait, or else to be kept."""
         return None if self.state is State.RUNNING else (self.ended_at or self.accepted_at) + keep_s
 
+    def has_expired(self, *, keep_s: float, now: float) -> bool:
+        return (expiry := self.find_expiry(keep_s)) is not None and now >= expiry
+
+    @property
+    def is_sound(self) -> bool:
+        """Whether a gateway can have written it. Other values would not fit into messages and headers."""
+        outcome, texts = self.outcome, self.id + self.caller + self.method
+        if outcome is not None and outcome.status not in (_ERRORS if outcome.code else range(200, 1000)):
+            return False
+        return (
+            (outcome is None) == (self.state in {State.WAITING, State.RUNNING})
+            and all(0 <= (each or 0) < _MAX_TIME for each in (self.accepted_at, self.started_at, self.ended_at))
+            and 0 <= self.size <= self.file_bytes < _MAX_BYTES
+            and (self.state is State.RUNNING) <= self.attempts < _MAX_COUNT
+            and texts.isprintable()
+            and len(texts) < _MAX_COUNT
+            and _DIGEST.fullmatch(self.input) is not None
+        )
+
 
 class Save(NamedTuple):
     request: StoredRequest
@@ -128,6 +159,8 @@ class Writes(NamedTuple):
     record: Save | Erase
     """A step has happened when this is on the disk."""
     then: tuple[Erase, ...] = ()
+    is_unsent: bool = False
+    """The record says that the request runs, but no member has it yet. Until the next boot, a mark shows that."""
 
 
 _PARTS = {
@@ -142,10 +175,14 @@ _PARTS = {
 def advance(
     before: StoredRequest, step: Step, outcome: Outcome | None = None, *, keep_s: float, now: float
 ) -> tuple[StoredRequest | None, Writes | None]:
-    """Return the request after a step, or None if it is gone. A step that does not fit the state has no writes."""
+    """Return the request after a step, or None if it is gone. A step that does not fit the state does nothing."""
+    if step is Step.RETURN and before.state is State.WAITING:
+        return before, Writes(Save(before))
     after = _take_step(before, step, outcome, keep_s, now)
-    if after is before:
-        return before, None
+    if after is before or step is Step.SEND:
+        return after, None
+    if step is Step.START and after is not None and after.state is State.RUNNING:
+        return before, Writes(Save(after), is_unsent=True)
     unneeded = (each for each in (Part.REQUEST, Part.ANSWER) if _needs(before, each) and not _needs(after, each))
     record = Erase(before.name, Part.RECORD) if after is None else Save(after)
     return after, Writes(record, tuple(Erase(before.name, each) for each in unneeded))
@@ -154,11 +191,11 @@ def advance(
 def _take_step(
     request: StoredRequest, step: Step, outcome: Outcome | None, keep_s: float, now: float
 ) -> StoredRequest | None:
-    is_expired = (expiry := request.find_expiry(keep_s)) is not None and now >= expiry
+    is_expired = request.has_expired(keep_s=keep_s, now=now)
     match step, request.state:
         case Step.START | Step.EXPIRE, State.WAITING if is_expired:
             return _end(request, EXPIRED, now)
-        case Step.START, State.WAITING:
+        case Step.START | Step.SEND, State.WAITING:
             return replace(request, state=State.RUNNING, attempts=request.attempts + 1, started_at=now)
         case Step.RETURN, State.RUNNING:
             return replace(request, state=State.WAITING, attempts=request.attempts - 1, started_at=None)
@@ -187,9 +224,10 @@ def make_tag(text: str) -> str:
     return sha256(text.encode(errors="replace")).hexdigest()[:8]
 
 
-def replace_damaged(name: str, *, written_at: float) -> StoredRequest:
+def replace_damaged(name: str, *, key: str, written_at: float) -> StoredRequest:
     """Return what stands for a record that cannot be read. Its request may have run, so it must never run."""
-    return _end(StoredRequest(name=name, state=State.RUNNING, attempts=1, accepted_at=written_at), DAMAGED, written_at)
+    request = StoredRequest(name=name, key=key, state=State.RUNNING, attempts=1, accepted_at=written_at)
+    return _end(request, DAMAGED, written_at)
 
 
 class Lack(StrEnum):
@@ -202,7 +240,7 @@ class Lack(StrEnum):
 
 
 class Ledger:
-    """The records of one service on one host, as the disk has them. It changes in place."""
+    """The records of one service on one host. It changes in place."""
 
     def __init__(self, requests: Iterable[StoredRequest]) -> None:
         self.requests: dict[str, StoredRequest] = {}
@@ -211,18 +249,19 @@ class Ledger:
         self.bytes = self.answer_bytes = 0
         self._lines = Counter[str]()
         """The waiting requests of each caller, without its background requests."""
-        for each in requests:
+        for each in sorted(requests, key=attrgetter("accepted_at")):
             self.put(each.name, each)
 
     def put(self, name: str, request: StoredRequest | None) -> None:
         if (before := self.requests.pop(name, None)) is not None:
             self.names[before.state].remove(name)
-            self.by_key.pop(before.key, None)
+            if self.by_key.get(before.key) is before:
+                del self.by_key[before.key]
             self._count(before, -1)
         if request is not None:
             self.requests[name] = request
             self.names[request.state].add(name)
-            if request.key:
+            if request.key and (before is None or request.key not in self.by_key):
                 self.by_key[request.key] = request
             self._count(request, 1)
 
@@ -237,7 +276,7 @@ class Ledger:
         return Lack.LINE if is_long else None
 
     def list_expired(self, *, keep_s: float, now: float) -> list[str]:
-        return [name for name, each in self.requests.items() if (at := each.find_expiry(keep_s)) and now >= at]
+        return [name for name, each in self.requests.items() if each.has_expired(keep_s=keep_s, now=now)]
 
     def iter_leftovers(self, files: Iterable[tuple[str, Part]]) -> Iterator[Erase]:
         """Yield the writes that a crash has left undone, and those that undo what it has cut short."""

@@ -72,6 +72,9 @@ class Body(Protocol):
     @property
     def can_repeat(self) -> bool: ...
 
+    @property
+    def waited_s(self) -> float: ...
+
     def open(self, *, may_repeat: bool) -> bytes | AsyncIterator[bytes]: ...
 
 
@@ -87,6 +90,7 @@ class BaseExchange(ABC):
         """Hears that the caller has left, or that its body will never be complete."""
         self.on_delivered: Callable[[bool], object] = lambda _: None
         """Hears whether a caller that `lags` has got all of its answer."""
+        self._answer: Spool | None = None
 
     @property
     def path(self) -> str:
@@ -104,12 +108,12 @@ class BaseExchange(ABC):
     @property
     def waited_s(self) -> float:
         """For how long members have waited for the caller to send or to read."""
-        return 0.0
+        return self.upload.waited_s + (0.0 if self._answer is None else self._answer.writer_waits.measure_s())
 
     @property
     def is_behind(self) -> bool:
         """Whether the member waits for the caller to read."""
-        return False
+        return self._answer is not None and self._answer.is_full
 
     @property
     def lags(self) -> bool:
@@ -151,6 +155,19 @@ class BaseExchange(ABC):
             self.has_caller = False
             self.on_trouble()
 
+    def _open_spool(self) -> Spool:
+        self._answer = Spool(self.shared.room, MAX_ANSWER_FILE_BYTES)
+        self._answer.keeps = False
+        return self._answer
+
+    async def _fill(self, spool: Spool, member: MemberConnection, on_piece: Callable[[], None]) -> None:
+        """Read the answer to its end, also when its caller has left."""
+        while piece := await member.read():
+            on_piece()
+            if self.has_caller:
+                spool.append(piece)
+                await spool.wait_for_room()
+
     async def _connect(self, method: str, location: ServiceLocation) -> MemberConnection:
         tls = self.shared.spec.member_tls
         try:
@@ -186,7 +203,6 @@ class Exchange(BaseExchange):
         self.response: web.StreamResponse | None = None
         self.trailers: Sequence[tuple[str, str]] = ()
         self._is_delivered = False
-        self._answer: Spool | None = None
         self._delivery: asyncio.Task[None] | None = None
 
     @property
@@ -196,14 +212,6 @@ class Exchange(BaseExchange):
     @property
     def has_response(self) -> bool:
         return self.response is not None
-
-    @property
-    def waited_s(self) -> float:
-        return self.upload.waited_s + (0.0 if self._answer is None else self._answer.writer_waits.measure_s())
-
-    @property
-    def is_behind(self) -> bool:
-        return self._answer is not None and self._answer.is_full
 
     @property
     def lags(self) -> bool:
@@ -276,14 +284,9 @@ class Exchange(BaseExchange):
             self.answer(web.Response(status=member.status, reason=member.reason, headers=fields, body=body))
             return
         self.answer(response := web.StreamResponse(status=member.status, reason=member.reason, headers=fields))
-        spool = self._answer = Spool(self.shared.room, MAX_ANSWER_FILE_BYTES)
-        spool.keeps, self.trailers = False, member.trailers
+        spool, self.trailers = self._open_spool(), member.trailers
         self._delivery = asyncio.create_task(self._deliver(response, spool.read))
-        while piece := await member.read():
-            on_piece()
-            if self.has_caller:
-                spool.append(piece)
-                await spool.wait_for_room()
+        await self._fill(spool, member, on_piece)
 
     async def send(self, response: web.StreamResponse, read: Callable[[], Awaitable[bytes]]) -> None:
         """Answer with the pieces that `read` returns, up to an empty one."""
@@ -329,6 +332,8 @@ class Exchange(BaseExchange):
         self.upload.close()
         self._drop_answer()
         self.on_delivered(self._is_delivered)
+        # The collection of thousands of cycles would stop the event loop.
+        self.measure = lambda: (0.0, 0.0)
 
     async def _deliver(self, response: web.StreamResponse, read: Callable[[], Awaitable[bytes]]) -> None:
         request, writer = self.request, cast("StreamWriter", self.request.writer)

@@ -157,7 +157,7 @@ class Gateway:
         stored = (-math.inf for each in self.stored.values() for _ in range(each.running))
         drain = describe_drain(self._door.count_awaited(chain(began_at, stored))) if self._door.is_drained else ""
         signs = {sign for each in self._parts for sign in each.signs.list_recent()}
-        return describe_gateway(self._specs, drain, *(each for each in Sign if each in signs))
+        return describe_gateway(self._specs, drain, *sorted(signs))
 
     async def finish(self) -> None:
         """Return when no request is left, and none is expected on an open connection."""
@@ -166,7 +166,7 @@ class Gateway:
             # A stream that has begun earlier could not tell its caller to reconnect.
             while self.connections.connections and time.monotonic() < self._kept_at + LAST_REQUESTS_S:  # noqa: ASYNC110 - two conditions
                 await asyncio.sleep(RECHECK_S)
-            has_callers = self.connections.is_busy or any(each.calls.running for each in self.stored.values())
+            has_callers = self.connections.is_busy or any(each.calls.is_busy for each in self.stored.values())
             if not self._running and not has_callers:
                 return
             own = self._specs[0]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from quaestor_actors.client.lending import Lender
-from quaestor_actors.gateway import headers
 from quaestor_actors.gateway.exchange import Exchange, Shared
 from quaestor_actors.gateway.free_requests import FreeRequests
 from quaestor_actors.gateway.queued_call import QueuedCall
@@ -25,10 +24,9 @@ class Service:
             return
         self.connections += 1
         try:
-            stored = self.stored if self.shared.spec.is_async else None
-            if stored is not None and (preferences := headers.read_preferences(exchange.request)).wants_async:
-                await stored.submit(exchange, preferences.wait_s, has_room=has_room)
-            else:
+            if self.stored is not None and await self.stored.covers(exchange):
+                await self.stored.submit(exchange, has_room=has_room)
+            elif exchange.has_caller:
                 await self._call(exchange, has_room=has_room)
         finally:
             self.connections -= 1

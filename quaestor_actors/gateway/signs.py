@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-import math
 import re
 from collections import deque
 from http import HTTPStatus
+from pathlib import Path
 from time import monotonic
 
 from aiohttp import hdrs
@@ -20,15 +20,15 @@ _ID = re.compile(r"[\w-]{8,}")
 
 class Signs:
     def __init__(self) -> None:
-        self._seen_at = dict.fromkeys(Sign, -math.inf)
+        self._seen_at: dict[str, float] = {}
         self._answers = deque[tuple[str, str]](maxlen=KEPT_ANSWERS)
         """The member and the beginning of each recent answer to a POST."""
 
-    def list_recent(self) -> list[Sign]:
+    def list_recent(self) -> list[str]:
         return [each for each, at in self._seen_at.items() if monotonic() < at + 60 * SIGN_MINUTES]
 
-    def record(self, sign: Sign) -> None:
-        self._seen_at[sign] = monotonic()
+    def record(self, sign: Sign, directory: Path | None = None) -> None:
+        self._seen_at[sign if directory is None else f"{sign} in {directory}"] = monotonic()
 
     def record_answer(self, method: str, target: str, address: str, member: MemberConnection) -> None:
         """Look for a request that names an id from one member's answer, and gets 404 from another."""

@@ -6,45 +6,44 @@ import asyncio
 import re
 import secrets
 import time
-from collections.abc import AsyncIterator, Callable, Mapping
-from contextlib import AsyncExitStack, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
-from hashlib import sha256
+from functools import partial
 from http import HTTPStatus
 from pathlib import Path
 from time import monotonic
 from typing import NamedTuple
 
 from aiohttp import hdrs, web
-from multidict import CIMultiDict
 
 from quaestor_actors.adapters.connections.store_socket import Question, Reply, Verb
-from quaestor_actors.adapters.records import stored_files
-from quaestor_actors.adapters.records.stored_files import AnswerHead, RequestHead, encode_head
+from quaestor_actors.adapters.records.stored_files import PIECE_BYTES, NewFile, RequestHead, encode_head
 from quaestor_actors.client.lending import Lender
 from quaestor_actors.client.service_watch import Watches
 from quaestor_actors.core.balancing.call_result import End
-from quaestor_actors.core.stored_requests import DAMAGED, RECORD_BYTES, Part, State, StoredRequest, make_tag
-from quaestor_actors.gateway import cors, headers
-from quaestor_actors.gateway.disk import finish, on_disk
+from quaestor_actors.core.gateway import Sign
+from quaestor_actors.core.stored_requests import RECORD_BYTES, Part, State, StoredRequest, make_tag
+from quaestor_actors.gateway import cors, headers, stored_keys
+from quaestor_actors.gateway.disk import PATIENCE_S, finish
 from quaestor_actors.gateway.exchange import LOCATION_PREFIX, Exchange, Shared
-from quaestor_actors.gateway.other_stores import OtherStores
+from quaestor_actors.gateway.other_stores import AWAY, OtherStores
 from quaestor_actors.gateway.refusals import Refusal, make_json, refuse_without_descriptor, refuse_without_store
 from quaestor_actors.gateway.spool import check_disk
 from quaestor_actors.gateway.store import KEY_IN_USE, Store, name_files
-from quaestor_actors.gateway.stored_call import StoredCalls, list_fields
-from quaestor_actors.util import records
+from quaestor_actors.gateway.stored_answer import send_answer
+from quaestor_actors.gateway.stored_call import StoredCalls
+from quaestor_actors.gateway.stored_exchange import list_fields
+from quaestor_actors.gateway.stored_waits import Waiter, Waiters
 
-RECHECK_S = 0.5
-"""So often, a caller that waits has the place, or the state at another host, looked up."""
+RESTART_S = 5.0
 PREFLIGHT_S = 3_600
 KEPT_HEADER = "Quaestor-Location"
 """In an answer that has come within the wait, and is kept for the repeats of its request."""
 
 _PATH = re.compile(rf"{LOCATION_PREFIX}([0-9a-f]{{8}})([0-9a-f]{{8}})([0-9a-f]{{32}})(/response)?\Z")
 """It may follow a prefix, because clients append a location to their base URL."""
-_CREDENTIAL = re.compile("auth|cookie|key|secret|session|token|user")
 _READING = hdrs.METH_GET, hdrs.METH_HEAD
 _HERE = ""
 """In the place of the address of another host's balancer."""
@@ -66,6 +65,7 @@ class _Found(NamedTuple):
     host: str
     request: StoredRequest
     reply: Reply
+    place: int | None = None
 
 
 def is_location(path: str) -> bool:
@@ -104,21 +104,49 @@ class StoredRequests:
         self.store, self._others = Store(shared, directory, is_ending), OtherStores(self._spec, watches)
         self.calls = StoredCalls(shared, lender, self.store)
         self._hosts = {make_tag(self._spec.balancer): _HERE} | {make_tag(at): at for at in self._spec.other_balancers}
+        self._waiters = {each: Waiters(partial(self._ask, each), shared.is_ending) for each in self._hosts.values()}
+        self._erasing: set[asyncio.Task[None]] = set()
 
     @property
     def running(self) -> int:
         """It is 0 only when `status` says so, too."""
-        return max(len(self.calls.running), self.store.counts.get(State.RUNNING, 0))
+        return max(len(self.calls.running), self.calls.is_busy, self.store.counts.get(State.RUNNING, 0))
 
     async def run(self) -> None:
-        await self.store.open()
-        async with asyncio.TaskGroup() as tasks:
-            tasks.create_task(self.store.run())
-            tasks.create_task(self.calls.run())
+        """A fault costs only the stored requests of this service, until the next try."""
+        while True:
+            try:
+                await self.store.open()
+                async with asyncio.TaskGroup() as tasks:
+                    tasks.create_task(self.store.run())
+                    tasks.create_task(self.calls.run())
+            except Exception as error:  # noqa: BLE001 - it is logged with its trace, and `doctor` reports it
+                self.store.record_failure(error)
+            await asyncio.sleep(RESTART_S)
 
     # A new request
 
-    async def submit(self, exchange: Exchange, wait_s: float, *, has_room: bool) -> None:
+    async def covers(self, exchange: Exchange) -> bool:
+        """Without `async`, a request is a submission only if a store may have its key, or would take it."""
+        if headers.PREFER not in exchange.headers or not headers.read_preferences(exchange.request).wants_async:
+            return False
+        if self._spec.is_async or not (key := stored_keys.read_key(exchange)):
+            return self._spec.is_async
+        question = Question(verb=Verb.CLAIM, key=key)
+        try:
+            await asyncio.wait_for(self.store.is_known.wait(), PATIENCE_S)
+            if self.store.is_open and (await self.store.ask(question)).is_async:
+                return True
+        except Refusal, TimeoutError:
+            return True
+        replies = await self._others.ask_all(self._list_others(), question)
+        # No host has accepted a key without the word of this one's store.
+        return any(
+            each.is_async if isinstance(each, Reply) else each.code != AWAY or self.store.is_open for each in replies
+        )
+
+    async def submit(self, exchange: Exchange, *, has_room: bool) -> None:
+        wait_s = headers.read_preferences(exchange.request).wait_s
         with exchange.refusing():
             try:
                 if not has_room:
@@ -134,6 +162,8 @@ class StoredRequests:
                 found = await self._wait(await self._find(location, Verb.SHOW), wait_s, until_end=True)
                 if wait_s and found.request.outcome is not None:
                     await self._respond(exchange, found, {KEPT_HEADER: location.path} if request.key else {})
+                else:
+                    found = await self._add_place(found, is_fresh=True)
             except Refusal:
                 if exchange.response is not None:
                     raise
@@ -142,21 +172,24 @@ class StoredRequests:
                 response.headers.update({hdrs.LOCATION: location.path, "Preference-Applied": headers.RESPOND_ASYNC})
                 exchange.answer(response)
             elif not request.key:
-                # Nobody could ask for it again.
-                with suppress(Refusal):
-                    await self._find(location, Verb.DELETE)
+                self._erasing.add(task := asyncio.create_task(self._erase(location)))
+                task.add_done_callback(self._erasing.remove)
+
+    async def _erase(self, location: _Location) -> None:
+        """For a request that nobody could ask for again. The caller's next request must not wait for the disk."""
+        with suppress(Refusal):
+            await self._find(location, Verb.DELETE)
 
     async def _store(self, exchange: Exchange) -> tuple[_Location, StoredRequest]:
         """Return when the disk has the request, or an earlier one with the same key."""
         location = _Location(self.tag, make_tag(self._spec.balancer), secrets.token_hex(16))
-        key = exchange.request.headers.get(headers.IDEMPOTENCY_KEY, "")
         request = StoredRequest(
             name=name_files(location.secret),
             id=exchange.id,
             caller=exchange.caller,
             method=exchange.name,
             file_bytes=exchange.upload.size or 0,
-            key=key and sha256(key.encode(errors="surrogateescape")).hexdigest(),
+            key=(key := stored_keys.read_key(exchange)),
             location=key and location.path,
             is_background=exchange.is_background,
             state=State.WAITING,
@@ -164,55 +197,77 @@ class StoredRequests:
         )
         self._check_size(request.file_bytes)
         first = await self.store.ask(Question(verb=Verb.ADMIT, request=request))
-        if first.lack is not None and first.request is None and not first.claim:
-            raise Refusal.of(first.lack)
+        lack = self.store.find_hindrance() or first.lack
+        if lack is not None and first.request is None and not (key and self._list_others()):
+            raise Refusal.of(lack)
         await exchange.receive()
-        async with AsyncExitStack() as written:
-            # Of a repeat, only the digest is needed.
-            is_new = first.request is None and first.lack is None
-            request = await self._receive(exchange, request, written if is_new else None)
-            if first.request is not None:
-                reply = await self.store.ask(Question(verb=Verb.CLAIM, key=request.key, proof=request.proof))
-            else:
-                reply = (await self._others.claim(request, first.claim) if key else None) or Reply()
-            if reply.request is None and is_new:
-                reply = await finish(self._accept(request, first.claim, written.pop_all()))
-        if reply.request is None:
-            raise Refusal.of(first.lack or KEY_IN_USE)
-        known = _PATH.fullmatch(reply.request.location)
-        return location if known is None else _Location(*known.groups()[:3]), reply.request
-
-    async def _receive(
-        self, exchange: Exchange, request: StoredRequest, written: AsyncExitStack | None
-    ) -> StoredRequest:
-        """Return the request with what its body tells. With `written`, it goes into a file.
-
-        That stack holds the file's lock, and at its end erases the file unless the request has been accepted.
-        """
-        files, upload, size = self.store.files, exchange.upload, 0
-        head = encode_head(_build_head(exchange))
+        # Of a repeat, only the digest is needed.
+        is_new = first.request is None and lack is None
+        file, stored = NewFile(self.store.files, request.name, Part.REQUEST) if is_new else None, None
         try:
-            if written is None:
-                size = sum([len(each) async for each in _iter_body(exchange)])
-            else:
-                written.push_async_callback(on_disk, files.erase_unaccepted, request.name)
-                file = written.enter_context(await on_disk(files.create, request.name, Part.REQUEST))
-                await on_disk(stored_files.write, file, head, 0)
-                async for piece in _iter_body(exchange):
-                    self._check_size(len(head) + size + len(piece))
-                    await on_disk(check_disk, files.directory, len(piece))
-                    await on_disk(stored_files.write, file, piece, len(head) + size)
-                    size += len(piece)
-                await on_disk(files.sync, file)
-        except OSError as error:
-            raise upload.fault or Refusal.of(self.store.explain_lack(error)) from error
-        request = replace(request, size=size, file_bytes=len(head) + size, is_safe=exchange.is_safe_to_repeat)
-        return replace(request, input=upload.input.hex(), proof=request.key and _build_proof(exchange))
+            request = await self._receive(exchange, request, file)
+            question = stored_keys.build_claim(exchange, request.key)
+            stored, claim = await self._claim(question) if key else (None, "")
+            if stored is None and file is not None:
+                request = replace(request, proof=question.proof, accepted_at=time.time())
+                question = replace(question, verb=Verb.ACCEPT, name=request.name, request=request, claim=claim)
+                stored = (await finish(self.store.ask(question))).request
+        finally:
+            if file is not None and stored is not None and stored.name == request.name:
+                file.close()
+            elif file is not None:
+                self.store.disk.new.start(file.discard)
+        if stored is None:
+            raise Refusal.of(lack or KEY_IN_USE)
+        known = _PATH.fullmatch(stored.location)
+        return location if known is None else _Location(*known.groups()[:3]), stored
 
-    async def _accept(self, request: StoredRequest, claim: str, written: AsyncExitStack) -> Reply:
-        async with written:
-            question = Question(verb=Verb.ACCEPT, request=replace(request, accepted_at=time.time()), claim=claim)
-            return await self.store.ask(question)
+    async def _receive(self, exchange: Exchange, request: StoredRequest, file: NewFile | None) -> StoredRequest:
+        """Return the request with what its body tells. With a `file`, the disk then has all of it."""
+        head, size = encode_head(_build_head(exchange)), 0
+        try:
+            if file is not None:
+                file.append(head)
+            async for piece in _iter_body(exchange):
+                self._check_size(len(head) + (size := size + len(piece)))
+                if file is not None:
+                    file.append(piece)
+                    await self._write(file, is_last=False)
+            if file is not None:
+                await self._write(file, is_last=True)
+        except OSError as error:
+            raise exchange.upload.fault or Refusal.of(self.store.explain_lack(error)) from error
+        request = replace(request, size=size, file_bytes=len(head) + size, is_safe=exchange.is_safe_to_repeat)
+        return replace(request, input=exchange.upload.input.hex(), checksums="" if file is None else file.checksums)
+
+    async def _write(self, file: NewFile, *, is_last: bool) -> None:
+        def write() -> None:
+            check_disk(self.store.files.directory, file.unwritten)
+            file.write(file.size)
+            if is_last:
+                file.sync()
+
+        if is_last or file.unwritten >= PIECE_BYTES:
+            await self.store.disk.new.run_in_time(write, size=file.size)
+
+    async def _claim(self, question: Question) -> tuple[StoredRequest | None, str]:
+        """Return the request that has a key, or else the claim for ACCEPT. A host that is away may have it."""
+        if (own := await self.store.ask(question)).request is not None:
+            return own.request, ""
+        replies = await self._others.ask_all(self._list_others(), replace(question, claim=secrets.token_hex(8)))
+        found = next((each.request for each in replies if isinstance(each, Reply) and each.request), None)
+        refusals = [each for each in replies if isinstance(each, Refusal)]
+        if found is None and refusals:
+            if (refusal := min(refusals, key=lambda each: each.status)).code == AWAY:
+                self._shared.signs.record(Sign.KEYS_AWAY)
+            raise refusal
+        return found, own.claim
+
+    def _list_others(self) -> Sequence[str]:
+        """Return the balancers of the other hosts. Without `async`, only the queue names them."""
+        if self._spec.is_async:
+            return self._spec.other_balancers
+        return [each for each in self._lender.watch.picker.queue_balancers if each != self._spec.balancer]
 
     def _check_size(self, size: int) -> None:
         if RECORD_BYTES + size > self._spec.max_stored_bytes:
@@ -226,10 +281,11 @@ class StoredRequests:
             await self._find(location, Verb.DELETE)
             exchange.answer(web.Response(status=HTTPStatus.NO_CONTENT, headers=cors.let_read(exchange.request)))
             return
-        found = await self._wait(await self._find(location, Verb.SHOW), wait_s, until_end=wants_response)
+        found = await self._find(location, Verb.SHOW)
         if wants_response:
-            await self._respond(exchange, found, {})
+            await self._respond(exchange, await self._wait(found, wait_s, until_end=True), {})
         else:
+            found = await self._wait(await self._add_place(found, is_fresh=not wait_s), wait_s, until_end=False)
             exchange.answer(_show(exchange, found, HTTPStatus.OK))
 
     async def _find(self, location: _Location, verb: Verb) -> _Found:
@@ -250,16 +306,28 @@ class StoredRequests:
     async def _ask(self, host: str, question: Question) -> Reply:
         return await (self.store.ask(question) if host == _HERE else self._others.ask(host, question))
 
+    async def _add_place(self, found: _Found, *, is_fresh: bool) -> _Found:
+        if found.request.state is not State.WAITING:
+            return found
+        return found._replace(place=await self._waiters[found.host].find_place(found.request.name, is_fresh=is_fresh))
+
     async def _wait(self, first: _Found, wait_s: float, *, until_end: bool) -> _Found:
-        """Without `until_end`, any change of the state or the place ends the wait. So does the gateway's end."""
-        found, until = first, monotonic() + wait_s
-        while found.request.outcome is None and (left_s := until - monotonic()) > 0:
-            await self.store.wait_for_change(found.request.name, min(left_s, RECHECK_S))
-            found = await self._find(found.location, Verb.SHOW)
-            has_changed = (found.request.state, found.reply.place) != (first.request.state, first.reply.place)
-            if self._shared.is_ending() or (has_changed and not until_end):
-                break
-        return found
+        """Without `until_end`, a change of the state or the place ends the wait. So does the gateway's end."""
+        found, state, until = first, first.request.state, monotonic() + wait_s
+        if not wait_s or first.request.outcome is not None:
+            return first
+        waiter = Waiter(first.request.name, first.place, wants_place=state is State.WAITING and not until_end)
+        with self._waiters[first.host].follow(waiter, first.reply.version):
+            while found.request.outcome is None and (until_end or found.request.state is state):
+                try:
+                    await asyncio.wait_for(waiter.has_news.wait(), until - monotonic())
+                except TimeoutError:
+                    break
+                waiter.has_news.clear()
+                found = await self._find(found.location, Verb.SHOW)
+                if waiter.has_moved or self._shared.is_ending():
+                    break
+        return found._replace(place=waiter.place)
 
     async def _respond(self, exchange: Exchange, found: _Found, added: Mapping[str, str]) -> None:
         """Give the answer that the caller would have got, had it stayed, with some `added` headers."""
@@ -275,34 +343,13 @@ class StoredRequests:
             (failure := Refusal.of(outcome).render(exchange.request, queue_s=0.0)).headers.update(added)
             exchange.answer(failure)
             return
-        pieces = self._iter_answer(found, outcome.file_bytes)
-        line, _, rest = (await anext(pieces)).partition(b"\n")
-        try:
-            head = records.loads(AnswerHead, line)
-        except records.DAMAGED as error:
-            raise Refusal.of(DAMAGED) from error
-        response = web.StreamResponse(status=outcome.status, reason=head.reason, headers=CIMultiDict(head.fields))
-        response.headers.update(added)
-        # Trailers need chunks.
-        response.content_length = None if outcome.trailers else outcome.file_bytes - len(line) - 1
-        exchange.trailers = outcome.trailers
-        unsent = [rest] if rest else []
+        await send_answer(exchange, request, outcome, partial(self._read, found), added)
 
-        async def read() -> bytes:
-            if exchange.method == hdrs.METH_HEAD:
-                return b""
-            return unsent.pop() if unsent else await anext(pieces, b"")
-
-        await exchange.send(response, read)
-
-    async def _iter_answer(self, found: _Found, file_bytes: int) -> AsyncIterator[bytes]:
-        offset = 0
-        while offset < file_bytes:
-            question = Question(verb=Verb.READ, secret=found.location.secret, offset=offset)
-            if not (piece := (await self._ask(found.host, question)).data):
-                raise _refuse_unknown()
-            offset += len(piece)
-            yield piece
+    async def _read(self, found: _Found, offset: int) -> bytes:
+        question = Question(verb=Verb.READ, secret=found.location.secret, offset=offset)
+        if not (piece := (await self._ask(found.host, question)).data):
+            raise _refuse_unknown()
+        return piece
 
 
 def _build_head(exchange: Exchange) -> RequestHead:
@@ -312,14 +359,6 @@ def _build_head(exchange: Exchange) -> RequestHead:
         fields[headers.PREFER] = others
     promised = exchange.find_promise()
     return RequestHead(method=exchange.method, target=exchange.target, fields=list_fields(fields), promised=promised)
-
-
-def _build_proof(exchange: Exchange) -> str:
-    """Other headers may change with each try, such as those for tracing."""
-    named = (exchange.shared.spec.caller_header or "").lower()
-    fields = ((name.lower(), value) for name, value in exchange.headers.items())
-    credentials = sorted(each for each in fields if each[0] == named or _CREDENTIAL.search(each[0]))
-    return sha256(exchange.upload.input + ascii(credentials).encode()).hexdigest()
 
 
 async def _iter_body(exchange: Exchange) -> AsyncIterator[bytes]:
@@ -334,7 +373,7 @@ def _show(exchange: Exchange, found: _Found, status: HTTPStatus) -> web.Response
     request, outcome = found.request, found.request.outcome
     document = {
         "state": request.state,
-        "place": found.reply.place,
+        "place": found.place if request.state is State.WAITING else None,
         "location": found.location.path,
         "id": request.id or None,
         "attempts": request.attempts,

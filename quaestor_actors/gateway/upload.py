@@ -97,6 +97,8 @@ class Upload:
         if self._reader is not None:
             self._reader.cancel()
         self.spool.clear()
+        # It refers to the exchange, which refers to this.
+        self._on_fault = lambda: None
 
     async def _read(self) -> None:
         request, content = self._request, self._request.content

@@ -489,8 +489,6 @@ class SlotRequest(_message.Message):
     """With `caller`: a gateway has stored the call, and its caller cannot leave. The queue refuses it only as bad input.
     If the stream ends while it waits, it is not counted, because the next gateway brings it again.
     """
-    place_of: _builtins.int
-    """With `call` 0: asks for the `place` of this call. A balancer of 0.5.0 takes that for a ping."""
     client_name: _builtins.str
     """The rest is for the figures of the service, and for its log of calls. With the order `shortestFirst`, the queue also
     learns from `method` and `size` how long calls take.
@@ -527,6 +525,10 @@ class SlotRequest(_message.Message):
         those to which the client gets no connection. None of its calls then gets them for a second.
         """
 
+    @_builtins.property
+    def place_of(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With `call` 0: asks for the `place` of each of these calls."""
+
     def __init__(
         self,
         *,
@@ -553,7 +555,7 @@ class SlotRequest(_message.Message):
         is_relayed: _builtins.bool = ...,
         max_wait_ms: _builtins.int = ...,
         is_stored: _builtins.bool = ...,
-        place_of: _builtins.int = ...,
+        place_of: _abc.Iterable[_builtins.int] | None = ...,
         client_name: _builtins.str = ...,
         method: _builtins.str = ...,
         request_id: _builtins.str = ...,
@@ -646,10 +648,6 @@ class SlotResponse(_message.Message):
     """With the order `shortestFirst`, in place of `pass_on_ms`: the slot may go only to the latest `heir`, if that waits."""
     heir: _builtins.int
     """With `call` 0: this call of the client is now the next."""
-    place_of: _builtins.int
-    """With `call` 0: the call whose `place` was asked for."""
-    place: _builtins.int
-    """An estimate of how many waiting calls go before it, plus 1. It is 1 for a call that no longer waits."""
     may_cancel: _builtins.bool
     """With `address`: the call may have a deadline, and may be cancelled. Either the member's load reports show the end of
     its work, or the service has `cancelOnDisconnect`.
@@ -657,6 +655,14 @@ class SlotResponse(_message.Message):
     @_builtins.property
     def queue_balancers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """With `takes_receipts`: as in `PollServiceResponse`. When it changes, such a response comes without a ping."""
+
+    @_builtins.property
+    def place_of(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """With `call` 0: the calls whose `place` was asked for."""
+
+    @_builtins.property
+    def place(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """For each, an estimate of how many waiting calls go before it, plus 1. It is 1 for a call that no longer waits."""
 
     def __init__(
         self,
@@ -678,8 +684,8 @@ class SlotResponse(_message.Message):
         queue_balancers: _abc.Iterable[_builtins.str] | None = ...,
         pass_to_heir_ms: _builtins.int = ...,
         heir: _builtins.int = ...,
-        place_of: _builtins.int = ...,
-        place: _builtins.int = ...,
+        place_of: _abc.Iterable[_builtins.int] | None = ...,
+        place: _abc.Iterable[_builtins.int] | None = ...,
         may_cancel: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_unproven_ms", b"_unproven_ms", "unproven_ms", b"unproven_ms"]  # noqa: Y015

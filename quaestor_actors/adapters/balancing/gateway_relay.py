@@ -15,13 +15,18 @@ from typing import Any
 import grpc
 
 from quaestor_actors.adapters.balancing.methods import UNDECODABLE_REQUEST_DETAILS, refuse_undecodable
-from quaestor_actors.adapters.connections.store_socket import HAND_OVER_S, OF_OTHER_HOSTS, Question, StoreSocket
+from quaestor_actors.adapters.connections.store_socket import (
+    HAND_OVER_S,
+    MAX_QUESTION_BYTES,
+    OF_OTHER_HOSTS,
+    Question,
+    StoreSocket,
+)
 from quaestor_actors.rpc.service_discovery_pb2 import AskGatewayResponse
 from quaestor_actors.util import records
 
 MAX_QUESTIONS = 200
 """At once. Each takes a thread."""
-MAX_QUESTION_BYTES = 1_000
 RECHECK_S = 0.1
 
 

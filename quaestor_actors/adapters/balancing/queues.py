@@ -338,8 +338,8 @@ class ServiceQueues:
         if request.is_moving and not request.call:
             self._end(client, (grpc.StatusCode.OK, ""), is_moving=True)
         elif request.place_of:
-            place = pool_views.estimate_place(queue.pool, client.calls.get(request.place_of), now)
-            stream.send(SlotResponse(place_of=request.place_of, place=place).SerializeToString())
+            places = pool_views.estimate_places(queue.pool, list(map(client.calls.get, request.place_of)), now)
+            stream.send(SlotResponse(place_of=request.place_of, place=places).SerializeToString())
         elif is_ping(request):
             stream.send(queue.pong)
         else:

@@ -12,7 +12,7 @@ import os
 import socket
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from dataclasses import replace
+from dataclasses import field, replace
 from enum import StrEnum, auto
 from pathlib import Path
 from typing import Annotated
@@ -27,10 +27,13 @@ from quaestor_actors.util.records import NOT_STORED
 TIMEOUT_S = 10.0
 HAND_OVER_S = 3.0
 """Within so long, a gateway has taken over from one that was replaced or killed."""
+MAX_QUESTION_BYTES = 3_000_000
+"""Enough for the names of all waiting requests, and for the checksums of 300 GB."""
 
 
 class Verb(StrEnum):
     SHOW = auto()
+    """Describe the request with a `secret`, tell the places of those with `names`, or wait for changes `since`."""
     READ = auto()
     DELETE = auto()
     CLAIM = auto()
@@ -43,18 +46,23 @@ class Verb(StrEnum):
 
 
 OF_OTHER_HOSTS = Verb.SHOW, Verb.READ, Verb.DELETE, Verb.CLAIM
-"""Each needs the secret of a location, or the digest of the whole request."""
+"""Only the secret of a location, or the digest of the whole request, gets them more than names and places."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Question:
     verb: Verb
     secret: str = ""
+    names: tuple[str, ...] = ()
+    since: int | None = None
+    """The `version` of an earlier reply."""
     offset: int = 0
     key: str = ""
     proof: str = ""
+    first_proof: str = ""
+    """As 0.6.0 has stored it."""
     claim: str = ""
-    """The address of a host's balancer, a blank, and a random text. For ACCEPT, the one that ADMIT has replied."""
+    """A random text. For ACCEPT, the one with which this host has answered a CLAIM that had none."""
     request: StoredRequest | None = None
     name: str = ""
     step: Step | None = None
@@ -64,14 +72,21 @@ class Question:
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Reply:
     request: StoredRequest | None = None
-    place: int | None = None
     expires_at: float | None = None
+    places: dict[str, int] = field(default_factory=dict)
+    """It lacks the requests that are not in the queue."""
+    version: int = 0
+    """It counts the changes of the owner's requests."""
+    changed: tuple[str, ...] | None = None
+    """The names of the requests that have changed. With None, any may have."""
     claim: str = ""
-    """The last that another host has made for the key."""
+    """The last for the key."""
+    is_async: bool = False
+    """For CLAIM: whether the owner accepts new requests."""
     lack: Outcome | None = None
     """With what ACCEPT would refuse a new request."""
     is_taken: bool = False
-    """Whether the step of ADVANCE has changed the request."""
+    """Whether the step of ADVANCE has fitted the request's state."""
     refusal: Outcome | None = None
     data: Annotated[bytes, NOT_STORED] = b""
 

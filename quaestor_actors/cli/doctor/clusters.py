@@ -288,11 +288,12 @@ def _report_problems(status: ClusterStatus) -> Iterator[Finding]:
 
 def _report_signs(status: ClusterStatus) -> Iterator[Finding]:
     members = (each for tree in status.current_trees.values() for each in tree.members)
-    for agent, sign in dict.fromkeys((each.agent, found) for each in members for found in read_signs(each.check)):
+    signs = dict.fromkeys((each.agent, *found) for each in members for found in read_signs(each.check))
+    for agent, sign, remark in signs:
         yield Finding(
             check="services",
             severity=Severity.WARNING,
-            what=f"{agent} of {status.tree.cluster} {sign} within the last {SIGN_MINUTES} minutes",
+            what=f"{agent} of {status.tree.cluster} {remark} within the last {SIGN_MINUTES} minutes",
             where=status.tree.cluster,
             remedy=sign.remedy,
         )

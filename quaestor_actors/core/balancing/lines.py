@@ -21,8 +21,8 @@ class Lines:
 
     def __init__(self, get_time: Callable[[Call], float], *, get_place: _Key | None = None) -> None:
         """`get_place` orders the calls within a line, if their times should not."""
-        self._get_rank: _Key = lambda call: (call.is_background, get_time(call), call.entry)
-        self._get_place = get_place or self._get_rank
+        self.get_rank: _Key = lambda call: (call.is_background, get_time(call), call.entry)
+        self._get_place = get_place or self.get_rank
         self._lines: dict[tuple[Client, Caller, bool], Line] = {}
         self._firsts: list[Call] = []
 
@@ -40,25 +40,28 @@ class Lines:
         """Return the line in which a call waits, or an empty list if it would be the first."""
         return self._lines.get(_get_key(call), [])
 
-    def count_before(self, call: Call, line: Line) -> int:
-        """Return how many calls of a line are earlier than a call."""
-        key = self._get_place if line is self.get_line(call) else self._get_rank
-        return bisect_left(line, key(call), key=key)
+    def count_before(self, call: Call) -> int:
+        """Return how many calls are before a call in its line."""
+        return bisect_left(self.get_line(call), self._get_place(call), key=self._get_place)
+
+    def count_older(self, call: Call, calls: list[Call]) -> int:
+        """Return how many of some calls, which are sorted by `get_rank`, come before a call."""
+        return bisect_left(calls, self.get_rank(call), key=self.get_rank)
 
     def add(self, call: Call) -> None:
         line = self._lines.setdefault(_get_key(call), [])
         insort(line, call, key=self._get_place)
         if line[0] is call:
             if len(line) > 1:
-                remove_sorted(self._firsts, line[1], self._get_rank)
-            insort(self._firsts, call, key=self._get_rank)
+                remove_sorted(self._firsts, line[1], self.get_rank)
+            insort(self._firsts, call, key=self.get_rank)
 
     def remove(self, call: Call) -> None:
         line = self.get_line(call)
         if line[0] is call:
-            remove_sorted(self._firsts, call, self._get_rank)
+            remove_sorted(self._firsts, call, self.get_rank)
             if len(line) > 1:
-                insort(self._firsts, line[1], key=self._get_rank)
+                insort(self._firsts, line[1], key=self.get_rank)
         remove_sorted(line, call, self._get_place)
         if not line:
             del self._lines[_get_key(call)]

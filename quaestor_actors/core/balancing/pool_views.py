@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
 from functools import cache, partial
 from heapq import nlargest
@@ -91,11 +91,10 @@ def _explain_wait(pool: Pool, call: Call, now: float) -> str:
     return (pool.orders.obstacle if last is Hindrance.CLOSED else "") or last.value
 
 
-def estimate_place(pool: Pool, call: Call | None, now: float) -> int:
+def estimate_places(pool: Pool, calls: Sequence[Call | None], now: float) -> list[int]:
     """Return 1 for a call that no longer waits, too."""
-    if call is None or call.slot is not None:
-        return 1
-    return pool.waiting.estimate_place(call, slots=max(1, pool.members.count_slots()), now=now)
+    estimate = pool.waiting.estimate_places(len(calls), slots=max(1, pool.members.count_slots()), now=now)
+    return [1 if each is None or each.slot is not None else estimate(each) for each in calls]
 
 
 def list_holders(pool: Pool, now: float) -> Iterator[Holder]:

@@ -8,6 +8,7 @@ and a shorter call may then take one.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from functools import cache, partial
 from itertools import count
@@ -113,20 +114,30 @@ class WaitingCalls:
         call = self._find_shorter(found[1], self.shortest_first.lines, search)
         return _find_turn(call, now, is_backlog=search.is_backlog(call)), call
 
-    def estimate_place(self, call: Call, *, slots: int, now: float) -> int:
-        """Return 1 for the call that is next. Where there is a backlog, the lines are taken to have equal turns."""
+    def estimate_places(self, asked: int, *, slots: int, now: float) -> Callable[[Call], int]:
+        """Return a function for so many calls, which gives 1 for the next. It goes through the lines only once.
+
+        Where there is a backlog, the lines are taken to have equal turns.
+        """
         lines = self._lines if self.shortest_first is None else self.shortest_first.lines
-        own, is_backlog = lines.get_line(call), self._judge_backlogs(slots, now)
-        turns, has_backlog = lines.count_before(call, own), is_backlog(call)
+        is_backlog = cache(self._judge_backlogs(slots, now))
+        lengths = Counter((each[0].is_background, is_backlog(each[0]), len(each)) for each in lines)
+        plain = [each for each in lines if not is_backlog(each[0])]
+        merged = sorted((call for each in plain if len(each) < asked for call in each), key=lines.get_rank)
+        runs = [merged, *(each for each in plain if len(each) >= asked)]
 
-        def count_ahead(line: Line) -> int:
-            if line[0].is_background != call.is_background:
-                return len(line) if call.is_background else 0
-            if is_backlog(line[0]):
-                return min(len(line), turns)
-            return min(len(line), turns + 1) if has_backlog else lines.count_before(call, line)
+        def estimate(call: Call) -> int:
+            turns, has_backlog = lines.count_before(call), is_backlog((own := lines.get_line(call))[0])
+            ahead = 0
+            if not has_backlog:
+                ahead = turns + sum(lines.count_older(call, each) for each in runs) - lines.count_older(call, own)
+            for (is_background, is_long, length), number in lengths.items():
+                if (is_long or has_backlog) and is_background <= call.is_background:
+                    its_turns = length if is_background < call.is_background else turns + (not is_long)
+                    ahead += number * min(length, its_turns)
+            return 1 + max(turns, ahead)
 
-        return 1 + turns + sum(count_ahead(each) for each in lines if each is not own)
+        return estimate
 
     def _judge_backlogs(self, slots: int, now: float) -> Callable[[Call], bool]:
         least_s = cache(lambda: min(self._measure_demand_s(each, slots, now) for each in self._lines))

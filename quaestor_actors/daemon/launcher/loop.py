@@ -31,6 +31,7 @@ from quaestor_actors.core.changes.plan import ChangePlan
 from quaestor_actors.core.changes.request import ChangeOrigin, ChangeRequest
 from quaestor_actors.core.spec import ClusterSpec
 from quaestor_actors.core.tree.readiness import RootMessageReceived, TreeLost
+from quaestor_actors.daemon.launcher.abandoned_stores import AbandonedStores
 from quaestor_actors.daemon.launcher.callbacks import Callbacks
 from quaestor_actors.daemon.launcher.changes.deploys import DeployHooks, Deploys
 from quaestor_actors.daemon.launcher.changes.secrets import SavedSecrets
@@ -94,6 +95,7 @@ class Launcher:
         self._deploys = deploys = Deploys(spec, source or NO_SOURCE, Trials(history, secrets, say), hooks, callbacks)
         self._hosts: HostServices | None = None
 
+        self._abandoned = AbandonedStores(places.logs, deploys, callbacks, say)
         self._shutdown = Shutdown(deploys, manager, narrator, callbacks, trees.send)
         self._polls = FilePolls((setup.files, self._commands, secrets, trees, deploys.watcher), callbacks)
 
@@ -113,6 +115,7 @@ class Launcher:
                 self._narrator.expect_members(self._deploys.spec)
                 self._callbacks.watch(signals.fd, partial(self._on_signals, signals))
                 self._callbacks.call_in(self._check_disks, 0)
+                self._abandoned.start()
                 self._on_signals(signals)
                 while not self._run_tree() and not self._shutdown.is_overdue:
                     select.select([signals.fd], [], [], self._trees.count_failure())

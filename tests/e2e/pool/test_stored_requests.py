@@ -57,9 +57,9 @@ def hosts(tmp_path):
         yield hosts
 
 
-def ask(host, method, path, prefer="respond-async"):
+def ask(host, method, path, prefer="respond-async", key=""):
     with closing(HTTPConnection(host.address, host.port, timeout=2 * PATIENCE_S)) as connection:
-        connection.request(method, path, headers={"Prefer": prefer})
+        connection.request(method, path, headers={"Prefer": prefer, "Idempotency-Key": key})
         answer = connection.getresponse()
         return answer.status, answer.headers["Location"] or answer.read().decode()
 
@@ -90,6 +90,8 @@ def test__requests__are_shown__outlast_a_drain_and_a_power_cut__and_any_host_ans
 
     host.cut_power()
     assert {ask(other, "GET", each)[0] for each in locations} == {503}
+    assert ask(other, "POST", "/keyed", key="k")[0] == 503
+    wait_until(lambda: "has refused new Idempotency-Keys" in other.run("doctor").stdout, what="the doctor's finding")
     assert "a2 does not say whether it has stored requests of W" in other.run("hosts", "remove", "a2").stderr
     hold.unlink()
     host.launch()

@@ -3,6 +3,7 @@
 import http.client
 import json
 import os
+import re
 import socket
 import subprocess
 import sys
@@ -68,14 +69,24 @@ class Caller:
 
 class GatewayPool(WebPool):
     def start_gateway(
-        self, *, port=None, patience_s=PATIENCE_S, files=1_000, environment=None, routes=None, prefix=(), **spec
+        self,
+        *,
+        port=None,
+        patience_s=PATIENCE_S,
+        files=1_000,
+        environment=None,
+        routes=None,
+        prefix=(),
+        code="",
+        **spec,
     ):
-        """`routes` has the further settings of each service on a shared port."""
+        """`routes` has the further settings of each service on a shared port. The gateway first runs the `code`."""
         self.port = port or free_port()
         common = {"port": self.port, "balancer": self.address, **spec}
         specs = [GatewaySpec(**{"service": name, **common, **own}) for name, own in (routes or {"Worker": {}}).items()]
         self._log = self.enter_context(tempfile.TemporaryFile("a+"))  # noqa: SIM115 - the stack closes it
-        command = [*prefix, sys.executable, "-c", WITH_PATIENCE.format(patience_s, files), *map(records.dumps, specs)]
+        code += WITH_PATIENCE.format(patience_s, files)
+        command = [*prefix, sys.executable, "-c", code, *map(records.dumps, specs)]
         self.gateway = self.enter_context(
             subprocess.Popen(command, stderr=self._log, env=os.environ | (environment or {}))
         )
@@ -94,6 +105,10 @@ class GatewayPool(WebPool):
     def log(self):
         self._log.seek(0)
         return self._log.read()
+
+    def expect_log(self, pattern):
+        """A thread writes the log, a moment after the answer."""
+        wait_until(lambda: re.search(pattern, self.log), what=f"{pattern!r} in the log")
 
     def send(self, *request, source="127.0.0.1", **options):
         return self.enter_context(closing(Caller(self.port, source))).send(*request, **options)

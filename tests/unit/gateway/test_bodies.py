@@ -138,6 +138,7 @@ def test__without_a_disk__bodies_are_streamed__until_too_many_wait(make_pool, tm
     pool, body = make_pool(environment={"TMPDIR": str(tmp_path / "missing")}), random.Random(0).randbytes(3_000_000)
     assert pool.send("POST /", body=body).read_echo()["sha256"] == hashlib.sha256(body).hexdigest()
     assert len(pool.send("GET /zeros/20").read().body) == 20_000_000
+    pool.expect_log("cannot spool in")
     assert pool.log.count("cannot spool in") == 1
 
     _held = pool.fill()
@@ -156,7 +157,7 @@ def test__caller_that_stops_reading__loses_its_connection_and_its_slot__if_there
     before_mb, _stalled = read_peak_mb(pool.gateway), pool.send("GET /zeros/200")
     pool.expect_results(cancelled=1)
     assert read_peak_mb(pool.gateway) < before_mb + 20
-    assert "its socket has taken no byte for 1 s" in pool.log
+    pool.expect_log("its socket has taken no byte for 1 s")
 
 
 @pytest.mark.long

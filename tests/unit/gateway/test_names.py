@@ -59,7 +59,7 @@ def test__gateways_own_answer__has_the_id__and_so_has_its_log(pool, line, status
     answer = pool.send(line, "X-Request-ID: lost").read()
     assert (answer.status, answer.headers["X-Request-ID"]) == (status, "lost")
     assert (read_timing_s(answer)[1] > 0) == (status == 502)
-    assert re.search(rf"{status} for [A-Z]+ /\w* from 127.0.0.1 \(id lost\): ", pool.log)
+    pool.expect_log(rf"{status} for [A-Z]+ /\w* from 127.0.0.1 \(id lost\): ")
 
 
 def test__timing__tells_the_wait_from_the_work(make_pool):
@@ -110,14 +110,15 @@ def test__caller_header__gives_names_that_hide_the_value__and_last_as_long_as_th
 
     monkeypatch.setenv("QUAESTOR_MEMBER", f"{tmp_path}/agents/W-gateway.json W-gateway/1 1 8000")
     pool = make_pool(caller_header="Authorization")
-    assert "the next gateway will give the callers other names" in pool.log
+    pool.expect_log("the next gateway will give the callers other names")
 
     start_with(b"a")
     first = name("authorization: secret")
     assert re.fullmatch(r"127\.0\.0\.1~[0-9a-f]{8}", first)
     assert name("Authorization: s\xe4cret") != first
     assert name() == name("Authorization:") == "127.0.0.1"
-    assert (first in pool.log, "cret" in pool.log) == (True, False)
+    pool.expect_log(first)
+    assert "cret" not in pool.log
 
     start_with(b"a")
     assert name("Authorization: secret") == first

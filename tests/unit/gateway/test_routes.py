@@ -177,7 +177,7 @@ def test__full_service__leaves_descriptors_and_disk_to_the_others(make_pool):
     callers = [pool.send("GET /chat") for _ in range(80)]
     assert b"limit of open files" in callers[-1].read().body
     assert post(pool, b'{"model": "speech"}').read().status == 200
-    assert "503 for GET /chat to Chat from 127.0.0.1" in pool.log
+    pool.expect_log("503 for GET /chat to Chat from 127.0.0.1")
 
 
 def test__body_without_room_on_disk__cannot_be_searched(make_pool):

@@ -5,80 +5,21 @@ import json
 import os
 import shutil
 import stat
-from contextlib import ExitStack, closing
 from pathlib import Path
+from uuid import uuid4
 
 import grpc
 import pytest
 from support.small_disks import small_disk, why_not
 from testbed.waiting import PATIENCE_S, wait_until
-from unit.gateway.conftest import Caller, GatewayPool, make_directories
+from unit.gateway.stored_host import ASYNC, WAIT, provide_hosts  # noqa: F401 - a fixture
 
 from quaestor_actors.adapters.records.drain_file import DrainRecord, write_drain_file
-from quaestor_actors.adapters.records.stored_files import StoredFiles
 from quaestor_actors.gateway.store import name_files
 from quaestor_actors.rpc.service_discovery_pb2 import AskGatewayRequest
 from quaestor_actors.rpc.service_discovery_pb2_grpc import ServiceDiscoveryGrpcStub
 
-ASYNC, JSON, WAIT = "Prefer: respond-async", "Accept: application/json", f"Prefer: wait={PATIENCE_S:.0f}"
 SAMPLE = Path(__file__).parent / "stored_format_1"
-
-
-class Host(GatewayPool):
-    def __init__(self, home, **service):
-        self.home, (self.environment, balancer) = home, make_directories(home)
-        super().__init__(balancer=balancer, is_http=True, **service)
-        self.directory, self.member = StoredFiles(home / "log", "Worker").directory, self.members[0]
-
-    def start(self, **spec):
-        return self.start_gateway(
-            port=getattr(self, "port", None), environment=self.environment, **{"is_async": True, **spec}
-        )
-
-    def ask(self, line, *headers, **options):
-        with closing(Caller(self.port, options.pop("source", "127.0.0.1"))) as caller:
-            return caller.send(line, *headers, **options).read()
-
-    def submit(self, line, *headers, **options):
-        answer = self.ask(line, ASYNC, *headers, **options)
-        assert answer.status == 202, answer.body
-        return answer.headers["Location"]
-
-    def refuse(self, line, *headers, **options):
-        answer = self.ask(line, JSON, *headers, **options)
-        return answer.status, json.loads(answer.body)["error"]["code"]
-
-    def show(self, location, *headers):
-        return json.loads(self.ask(f"GET {location}", *headers).body)
-
-    def fetch(self, location):
-        return self.ask(f"GET {location}/response", WAIT)
-
-    def hold(self, method="POST"):
-        """Return the location of a request that the member has."""
-        location = self.submit(f"{method} /hold/{len(self.member.requests)}")
-        wait_until(lambda: len(self.member.requests) > len(self.member.ended), what="the request at the member")
-        return location
-
-    def list_parts(self, location):
-        return sorted(each.suffix for each in self.directory.glob(f"{name_files(location[-32:])}.*"))
-
-    def count(self):
-        (report,) = self.running.balancer.report_services()
-        return {name: count for name, count in report.get("stored", {}).items() if count and name != "bytes"}
-
-
-@pytest.fixture
-def make_host(tmp_path):
-    with ExitStack() as stack:
-        hosts = []
-
-        def make(**service):
-            hosts.append(stack.enter_context(Host(tmp_path / str(len(hosts)), **service)))
-            return hosts[-1]
-
-        yield make
-        assert not any("Traceback" in each.log for each in hosts), [each.log for each in hosts]
 
 
 def test__request__is_accepted__waits_in_its_place__and_is_answered_as_often_as_asked(make_host):
@@ -268,7 +209,10 @@ def test__key__names_one_request_on_all_hosts__and_a_host_that_is_away_gets_503(
     one.gateway.kill()
     next((one.home / "run/agents").glob("*.socket")).unlink()
     assert other.refuse(f"GET {location}") == other.refuse(line, ASYNC, key) == (503, "host_away")
-    assert other.fetch(other.submit("POST /new", "Idempotency-Key: new")).status == 200
+    other.kill()
+    other.start(other_balancers=(one.address,))
+    assert {other.refuse(line, ASYNC, each) for each in (key, "Idempotency-Key: new")} == {(503, "host_away")}
+    assert other.fetch(other.submit("POST /without-key")).status == 200
     one.start()
     wait_until(lambda: other.ask(f"DELETE {location}").status == 204, what="the host's return")
     assert (other.refuse(f"GET {location}")[0], one.member.requests) == (404, ["/zeros/2"])
@@ -279,15 +223,38 @@ def test__key__names_one_request_on_all_hosts__and_a_host_that_is_away_gets_503(
     assert refused.value.code() is grpc.StatusCode.INVALID_ARGUMENT
 
 
-@pytest.mark.long
-def test__key__gives_its_location_only_for_the_same_credentials(make_host):
-    host = make_host().start(caller_header="X-Tenant")
-    own = "Idempotency-Key: 1", "X-Tenant: a", "Api-Key: a"
-    location = host.ask("POST /", f"{ASYNC}, wait=30", *own).headers["Quaestor-Location"]
-    assert host.submit("POST /", *own, "Traceparent: new") == location
-    for others in (*own[:2], "Api-Key: b"), (own[0], own[2], "X-Tenant: b"), own[:2]:
-        assert host.refuse("POST /", ASYNC, *others) == (422, "key_reused")
+def test__key__gives_its_location_only_to_the_same_caller__with_the_same_headers(make_host):
+    host, key, unique = make_host().start(), "Idempotency-Key: 1", f"Idempotency-Key: {uuid4()}"
+    location = host.ask("POST /", f"{ASYNC}, wait=30", key, "X-Tenant: a", "User-Agent: 1").headers["Quaestor-Location"]
+    varying = "User-Agent: 2", "Traceparent: b", "X-Request-ID: c", "X-Stainless-Retry-Count: 1", "Accept-Encoding: br"
+    assert host.submit("POST /", *varying, "x-tenant: a", key, "X-Forwarded-Host: 10.0.0.8:80") == location
+    added = "Accept-Language: de", "X-Forwarded-For: 192.0.2.2", "X-Forwarded-Host: b.example", "Prefer: return=minimal"
+    for others in ("X-Tenant: b",), (), *(("X-Tenant: a", each) for each in added):
+        assert host.refuse("POST /", ASYNC, key, *others) == (422, "key_reused")
+    assert host.refuse("POST /", ASYNC, key, "X-Tenant: a", source="127.0.0.2") == (422, "key_reused")
     assert (host.show(f"/base{location}")["state"], host.member.requests) == ("done", ["/"])
+
+    def submit_form(boundary, *headers, **options):
+        kind = f"Content-Type: multipart/form-data; boundary={boundary}"
+        return host.ask("POST /", ASYNC, unique, kind, *headers, body=f"--{boundary}\r\nx".encode(), **options)
+
+    assert submit_form("a").headers["Location"] == submit_form("b", source="127.0.0.2").headers["Location"]
+    assert submit_form("a", "X-Tenant: b").status == 422
+
+
+@pytest.mark.long
+def test__gateway_without_async__runs_no_key_that_a_store_may_have(make_host):
+    one, other, key = make_host(), make_host(), "Idempotency-Key: k"
+    # As the queue of several hosts does.
+    code = "from quaestor_actors.gateway.stored_routes import StoredRequests\n"
+    code += f"StoredRequests._list_others = lambda _: {[one.address]}"
+    assert other.start(is_async=False, code=code).ask("POST /own", ASYNC, key).status == 200
+    location = one.start().submit("POST /", key)
+    assert (one.fetch(location).status, other.refuse("POST /", ASYNC, key)) == (200, (503, "store_away"))
+    one.kill()
+    one.start(is_async=False)
+    assert (one.submit("POST /", key), one.ask("POST /new", ASYNC, "Idempotency-Key: new").status) == (location, 200)
+    assert (one.member.requests, other.member.requests) == (["/", "/new"], ["/own"])
 
 
 @pytest.mark.long
@@ -328,8 +295,8 @@ def test__full_disk__refuses_new_requests__and_holds_an_answer_until_there_is_ro
     host = make_host(request_capacity=2)
     (host.home / "log").mkdir()
     with small_disk(host.home / "log", "size=3m") as prefix:
-        host.start(prefix=prefix)
-        running, large, waiting = (host.submit(f"POST /{each}") for each in ("later/1", "later/51", "waiting"))
+        host.start(prefix=prefix, max_spool_bytes=0)
+        running, large, waiting = (host.submit(f"POST /{each}") for each in ("later/1", "later/70", "waiting"))
         wait_until(lambda: len(host.member.requests) == 2, what="two requests at the member")
         filler = Path(f"/proc/{host.gateway.pid}/root{host.home}/log/filler")
         with pytest.raises(OSError, match="No space"):
@@ -351,7 +318,7 @@ def test__unusable_directory__costs_only_stored_requests__until_it_is_mended(mak
     (host.home / "log").touch()
     host.start()
     assert (host.refuse("POST /", ASYNC), host.ask("POST /").status) == ((503, "store_away"), 200)
-    assert "cannot keep the stored requests of Worker: cannot create the directory" in host.log
+    host.expect_log("cannot keep the stored requests of Worker: cannot create the directory")
     (host.home / "log").unlink()
     wait_until(lambda: host.ask("POST /", ASYNC).status == 202, what="the store")
 

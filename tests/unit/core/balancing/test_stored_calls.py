@@ -6,7 +6,7 @@ from unit.core.balancing.test_pool import connect, enter, leave, offer, queue_of
 from quaestor_actors.core.balancing.call_record import CallState
 from quaestor_actors.core.balancing.call_result import End
 from quaestor_actors.core.balancing.pool import Pool
-from quaestor_actors.core.balancing.pool_views import estimate_place
+from quaestor_actors.core.balancing.pool_views import estimate_places
 from quaestor_actors.core.balancing.tally import is_unserved
 
 
@@ -58,4 +58,5 @@ def test__place__counts_the_calls_that_go_first():
     backlog = [enter(pool, client=batch) for _ in range(50)]
     first, second = enter(pool, 1), enter(pool, 2)
     calls = running, first, second, backlog[0], backlog[9], background
-    assert [estimate_place(pool, each, 2) for each in calls] == [1, 1, 2, 3, 12, 53]
+    assert estimate_places(pool, calls, 2) == [1, 1, 2, 3, 12, 53]
+    assert [estimate_places(pool, [each], 2) for each in calls] == [[1], [1], [2], [3], [12], [53]]

@@ -1,0 +1,64 @@
+"""Decides whether a submission repeats the one that has its `Idempotency-Key`: both must have the same *proof*."""
+
+from __future__ import annotations
+
+import re
+from hashlib import sha256
+from operator import itemgetter
+
+from quaestor_actors.adapters.connections.store_socket import Question, Verb
+from quaestor_actors.core.location import split_address
+from quaestor_actors.gateway import headers
+from quaestor_actors.gateway.exchange import Exchange
+
+_VARYING = re.compile(
+    "connection|keep-alive|proxy-connection|te|transfer-encoding|content-length|expect|via|date|priority"
+    "|user-agent|accept-encoding|prefer|x-forwarded-(port|proto|server)|x-stainless-.*|x-envoy-(attempt|expected)-.*"
+    "|(x-)?(request|correlation)-id|(x-)?request-(timeout|start)|connect-timeout-ms|cf-ray"
+    "|traceparent|tracestate|baggage|b3|x-b3-.*|sentry-trace|x-datadog-.*|x-amzn-trace-id|x-cloud-trace-context"
+)
+"""The headers that differ between the tries of one client."""
+_OF_ADDRESS = re.compile("x-forwarded-for|forwarded|x-real-ip|(true|x)-client-ip|cf-connecting-ip")
+_RANDOM_UUID = re.compile(r"[0-9a-f]{8}-?[0-9a-f]{4}-?[47][0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}", re.IGNORECASE)
+"""No other caller chooses the same, so its client may change its address."""
+_UNNAMED_HOST = re.compile(r"localhost|[\d.]+|\[.*\]")
+_BOUNDARY = re.compile(r';\s*boundary=("[^"]*"|[^;]*)', re.IGNORECASE)
+_FIRST_CREDENTIAL = re.compile("auth|cookie|key|secret|session|token|user")
+
+
+def read_key(exchange: Exchange) -> str:
+    """Return its digest, or ""."""
+    key = exchange.headers.get(headers.IDEMPOTENCY_KEY, "")
+    return key and sha256(key.encode(errors="surrogateescape")).hexdigest()
+
+
+def build_claim(exchange: Exchange, key: str) -> Question:
+    """Call this when the body is complete."""
+    if not key:
+        return Question(verb=Verb.CLAIM)
+    named = (exchange.shared.spec.caller_header or "").lower()
+    fields = [(name.lower(), value) for name, value in exchange.headers.items()]
+    first = sorted(each for each in fields if each[0] == named or _FIRST_CREDENTIAL.search(each[0]))
+    kept = [(name, _even_out(exchange, name, value)) for name, value in fields if not _VARYING.fullmatch(name)]
+    if _RANDOM_UUID.search(exchange.headers[headers.IDEMPOTENCY_KEY]):
+        kept = [each for each in kept if not _OF_ADDRESS.fullmatch(each[0])]
+    elif not any(_OF_ADDRESS.fullmatch(name) for name, _ in kept):
+        kept.append(("x-forwarded-for", exchange.request.remote or ""))
+    kept += [each for each in fields if each[0] == named]
+    kept.append(("prefer", headers.read_preferences(exchange.request).others))
+    proof, first_proof = (
+        sha256(exchange.upload.input + ascii(each).encode()).hexdigest()
+        for each in (sorted(filter(itemgetter(1), kept), key=itemgetter(0)), first)
+    )
+    return Question(verb=Verb.CLAIM, key=key, proof=proof, first_proof=first_proof)
+
+
+def _even_out(exchange: Exchange, name: str, value: str) -> str:
+    """A repeat may have another boundary, and go to another host of the cluster. Other names may be tenants'."""
+    if name == "content-type":
+        return _BOUNDARY.sub("", value)
+    if name not in {"host", "x-forwarded-host"}:
+        return value
+    spec, host = exchange.shared.spec, re.sub(r":\d+\Z", "", value.lower())
+    own = {split_address(each)[0].lower() for each in (spec.balancer, *spec.other_balancers)}
+    return "" if host in own or _UNNAMED_HOST.fullmatch(host) else host
