@@ -19,8 +19,8 @@ _VARYING = re.compile(
 )
 """The headers that differ between the tries of one client."""
 _OF_ADDRESS = re.compile("x-forwarded-for|forwarded|x-real-ip|(true|x)-client-ip|cf-connecting-ip")
-_RANDOM_UUID = re.compile(r"[0-9a-f]{8}-?[0-9a-f]{4}-?[47][0-9a-f]{3}-?[89ab][0-9a-f]{3}-?[0-9a-f]{12}", re.IGNORECASE)
-"""No other caller chooses the same, so its client may change its address."""
+_RANDOM_UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[47][0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}", re.IGNORECASE)
+"""No other caller chooses the same, so its client may change its address. Without dashes, it could be a digest."""
 _UNNAMED_HOST = re.compile(r"localhost|[\d.]+|\[.*\]")
 _BOUNDARY = re.compile(r';\s*boundary=("[^"]*"|[^;]*)', re.IGNORECASE)
 _FIRST_CREDENTIAL = re.compile("auth|cookie|key|secret|session|token|user")
