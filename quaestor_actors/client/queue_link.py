@@ -114,11 +114,11 @@ class QueueLink:
         if self._pid not in {None, os.getpid()}:
             raise SetUpError("this process was forked from one that uses the channel; make no call before the fork")
 
-    def start(self) -> None:
-        """Open a stream soon, unless the link ticks already."""
+    def start(self, *, is_resumed: bool = False) -> None:
+        """Open a stream soon, unless the link ticks already. With `is_resumed`, a call comes from another client."""
         if self._loop is not (loop := self._balancers.loop or get_timers()):
             # Not on this thread, where a signal's handler could leave the stream half open.
-            self._post(partial(self._go_on, is_resumed=False), loop=loop)
+            self._post(partial(self._go_on, is_resumed=is_resumed), loop=loop)
             self._loop, self._pid = loop, os.getpid()
 
     def send(self, request: SlotRequest) -> None:

@@ -139,6 +139,7 @@ class StoredRequest:
             (outcome is None) == (self.state in {State.WAITING, State.RUNNING})
             and all(0 <= (each or 0) < _MAX_TIME for each in (self.accepted_at, self.started_at, self.ended_at))
             and 0 <= self.size <= self.file_bytes < _MAX_BYTES
+            and (outcome is None or outcome.file_bytes >= 0)
             and (self.state is State.RUNNING) <= self.attempts < _MAX_COUNT
             and texts.isprintable()
             and len(texts) < _MAX_COUNT

@@ -204,16 +204,16 @@ class MemberTry:
         """End the try if its caller has kept the member waiting for too long, or if it still streams at its limit."""
         if self._limit_s == math.inf:
             return
-        exchange = self._exchange
-        if exchange.is_behind and exchange.waited_s >= CALLER_SHARE * self._limit_s:
+        exchange, now = self._exchange, monotonic()
+        left_s = self._began_at + self._limit_s - self._early_s - now
+        if exchange.is_behind and exchange.waited_s >= min(CALLER_SHARE * self._limit_s, left_s + self._early_s):
             # The member can then finish its answer.
             exchange.refuse(_refuse_slow_caller())
-        now, waited_s = monotonic(), exchange.waited_s if exchange.has_caller else 0.0
-        left_s = self._began_at + self._limit_s - self._early_s - now
+        waited_s = exchange.waited_s if exchange.has_caller else 0.0
         if waited_s >= CALLER_SHARE * self._limit_s or (left_s <= 0 and self._still_sends(now)):
             self._spare_member()
         elif left_s > 0:
-            delay_s = min(left_s, CALLER_SHARE * self._limit_s - waited_s) + self._early_s / 100
+            delay_s = min(left_s / 2, CALLER_SHARE * self._limit_s - waited_s) + self._early_s / 100
             self._timer = asyncio.get_running_loop().call_later(delay_s, self._watch)
 
     def _still_sends(self, now: float) -> bool:

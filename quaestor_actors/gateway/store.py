@@ -45,10 +45,11 @@ from quaestor_actors.core.stored_requests import (
     advance,
 )
 from quaestor_actors.errors import OperationError
-from quaestor_actors.gateway.disk import PATIENCE_S, Disk, Lane, finish
+from quaestor_actors.gateway.disk import BEHIND_S, PATIENCE_S, Disk, Lane, finish
 from quaestor_actors.gateway.exchange import Shared
 from quaestor_actors.gateway.refusals import Refusal, refuse_without_store
 from quaestor_actors.gateway.spool import LOG_INTERVAL_S, check_disk
+from quaestor_actors.gateway.stored_keys import add_caller
 from quaestor_actors.gateway.stored_waits import Changes
 from quaestor_actors.util import records
 from quaestor_actors.util.bounded import read_with_timeout
@@ -62,6 +63,8 @@ MAX_CLAIMS = 20_000
 EXPIRY_SHARE = 0.001
 """Of `keepSeconds`. So often, all records are searched for those that have expired."""
 EXPIRIES_AT_ONCE = 8
+LOAD_BYTES = 20_000_000
+"""The reading of all records may take as long as that of such a file."""
 START_SPARE_SHARE = 0.5
 """Of the space that stays free on a disk. Requests start while so much is left, so that a full store can empty."""
 
@@ -104,7 +107,7 @@ class Store:
         self._ownership = AsyncExitStack()
         self._server: asyncio.Server | None = None
         self._claims, self._changes = RecentlyUsed[str, str](MAX_CLAIMS), Changes()
-        self.is_open, self._has_disk_room = False, False
+        self.is_open = self._has_disk_room = self._is_leaving = False
         self.is_known = asyncio.Event()
         """Whether `open` has looked for stored requests."""
         self._failure = "" if self._spec.is_async else _NOT_ASYNC
@@ -116,6 +119,8 @@ class Store:
         """Raise a `Refusal`. If that is for lack of an owner, the question may have had its effect."""
         until = monotonic() + TIMEOUT_S
         while (reply := await self._ask_owner(question)) is None:
+            if self.disk.is_behind:
+                raise Refusal.of(self.explain_lack(TimeoutError()))
             if self._failure or monotonic() > until:
                 raise refuse_without_store(self._failure or "their owner does not answer")
             await asyncio.sleep(RECHECK_S)
@@ -189,8 +194,10 @@ class Store:
         return None
 
     async def _take_over(self) -> None:
-        if not self._is_ending():
-            await self._ask_owner(Question(verb=Verb.HAND_OVER))
+        reply = None if self._is_ending() else await self._ask_owner(Question(verb=Verb.HAND_OVER))
+        if reply is not None and reply.lack is not None:
+            # `status` shows only this gateway.
+            self.explain_lack(TimeoutError())
         if monotonic() < self._handed_over_at + SUCCESSOR_S:
             return
         if (lock := await self.disk.reading.run(self.files.lock, self._spec.keep_s)) is None:
@@ -198,7 +205,7 @@ class Store:
         async with AsyncExitStack() as stack:
             stack.enter_context(lock)
             stack.push_async_callback(self._give_up)
-            ledger = await self._asking.run(self.files.load)
+            ledger = await self.disk.reading.run(self.files.load, size=LOAD_BYTES)
             await self._listen()
             self.ledger, self._searched_at = ledger, -math.inf
             self._ownership.push_async_exit(stack.pop_all())
@@ -229,7 +236,7 @@ class Store:
         self.ledger, self._server, self.counts = None, None, {}
         self._changes.wake()
         self._claims, self._changes = RecentlyUsed(MAX_CLAIMS), Changes()
-        await finish(asyncio.gather(*(each.wait() for each in self.writing.values())))
+        await finish(self._await_writes())
 
     async def _tend(self, ledger: Ledger) -> None:
         if not await self.disk.reading.run(self.files.is_there):
@@ -325,7 +332,7 @@ class Store:
         """A request has one write at a time. Nothing is awaited between a decision and the beginning of its write."""
         while (ledger := self.ledger) is not None and (name := _find_subject(ledger, question)) in self.writing:
             await asyncio.wait_for(self.writing[name].wait(), PATIENCE_S)
-        if ledger is None:
+        if ledger is None or self._is_leaving:
             return None
         match question:
             case Question(verb=Verb.ACCEPT, request=StoredRequest() as request):
@@ -339,11 +346,22 @@ class Store:
                 return Reply(request=deleted)
             case Question(verb=Verb.CLAIM):
                 return self._find_repeat(ledger, question) or self._claim(question.key, question.claim)
-            case Question(verb=Verb.HAND_OVER) if self._is_ending():
-                self._handed_over_at = math.inf
-                await self._ownership.aclose()
-                self._handed_over_at = monotonic()
-        return Reply()
+            case Question(verb=Verb.HAND_OVER):
+                if self._is_ending() and not self.disk.is_behind:
+                    await self._hand_over()
+        return Reply(lack=_SLOW if self.disk.is_behind else None)
+
+    async def _hand_over(self) -> None:
+        """While a write hangs, this gateway stays the owner, so that callers get their states and a quick 503."""
+        self._is_leaving = True
+        with suppress(TimeoutError):
+            await asyncio.wait_for(self._await_writes(), BEHIND_S)
+            self._handed_over_at = monotonic()
+            await self._ownership.aclose()
+        self._is_leaving = False
+
+    async def _await_writes(self) -> None:
+        await asyncio.gather(*(each.wait() for each in self.writing.values()))
 
     def _claim(self, key: str, claim: str) -> Reply:
         if claim:
@@ -380,7 +398,9 @@ class Store:
     def _find_repeat(self, ledger: Ledger, question: Question) -> Reply | None:
         if (known := ledger.by_key.get(question.key)) is None:
             return None
-        is_same = known.proof and known.proof in {question.proof, question.first_proof}
+        is_same = known.proof and (
+            known.proof == question.proof or add_caller(known.proof, known.caller) == question.first_proof
+        )
         return self._describe(known) if is_same else Reply(refusal=_KEY_REUSED)
 
     async def _advance(self, ledger: Ledger, name: str, step: Step, outcome: Outcome | None = None) -> bool:

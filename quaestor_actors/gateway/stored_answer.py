@@ -19,7 +19,7 @@ from quaestor_actors.util import records
 type Read = Callable[[int], Awaitable[bytes]]
 """Returns a piece of the answer's file from an offset on."""
 
-_CODINGS = "gzip", "deflate"
+_CODINGS = "gzip", "x-gzip", "deflate"
 _GZIP_OR_ZLIB = 32 + zlib.MAX_WBITS
 _REFUSED = re.compile(r".*;q=0(\.0*)?")
 

@@ -23,7 +23,8 @@ _RANDOM_UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[47][0-9a-f]{3}-[89ab][0-9a-
 """No other caller chooses the same, so its client may change its address. Without dashes, it could be a digest."""
 _UNNAMED_HOST = re.compile(r"localhost|[\d.]+|\[.*\]")
 _BOUNDARY = re.compile(r';\s*boundary=("[^"]*"|[^;]*)', re.IGNORECASE)
-_FIRST_CREDENTIAL = re.compile("auth|cookie|key|secret|session|token|user")
+_FORWARDED_HOST = re.compile("host=[^;,]*", re.IGNORECASE)
+_CREDENTIAL = re.compile("auth|cookie|key|secret|session|token|user")
 
 
 def read_key(exchange: Exchange) -> str:
@@ -38,19 +39,29 @@ def build_claim(exchange: Exchange, key: str) -> Question:
         return Question(verb=Verb.CLAIM)
     named = (exchange.shared.spec.caller_header or "").lower()
     fields = [(name.lower(), value) for name, value in exchange.headers.items()]
-    first = sorted(each for each in fields if each[0] == named or _FIRST_CREDENTIAL.search(each[0]))
     kept = [(name, _even_out(exchange, name, value)) for name, value in fields if not _VARYING.fullmatch(name)]
+    kept = [each for each in (*kept, ("prefer", headers.read_preferences(exchange.request).others)) if each[1]]
+    addresses = [each for each in kept if _OF_ADDRESS.fullmatch(each[0])]
+    others = [each for each in kept if each not in addresses]
     if _RANDOM_UUID.search(exchange.headers[headers.IDEMPOTENCY_KEY]):
-        kept = [each for each in kept if not _OF_ADDRESS.fullmatch(each[0])]
-    elif not any(_OF_ADDRESS.fullmatch(name) for name, _ in kept):
-        kept.append(("x-forwarded-for", exchange.request.remote or ""))
-    kept += [each for each in fields if each[0] == named]
-    kept.append(("prefer", headers.read_preferences(exchange.request).others))
-    proof, first_proof = (
-        sha256(exchange.upload.input + ascii(each).encode()).hexdigest()
-        for each in (sorted(filter(itemgetter(1), kept), key=itemgetter(0)), first)
-    )
-    return Question(verb=Verb.CLAIM, key=key, proof=proof, first_proof=first_proof)
+        addresses = [(name, host) for name, value in addresses for host in _FORWARDED_HOST.findall(value)]
+    else:
+        addresses = addresses or [("x-forwarded-for", exchange.request.remote or "")]
+    compared = sorted([*others, *addresses, *(each for each in fields if each[0] == named)], key=itemgetter(0))
+    first_proof = ""
+    if all(name in {named, "accept", "content-type", "range"} or _CREDENTIAL.search(name) for name, _ in others):
+        credentials = sorted(each for each in fields if each[0] == named or _CREDENTIAL.search(each[0]))
+        first_proof = add_caller(_digest(exchange, credentials), exchange.caller)
+    return Question(verb=Verb.CLAIM, key=key, proof=_digest(exchange, {"all": compared}), first_proof=first_proof)
+
+
+def add_caller(proof: str, caller: str) -> str:
+    """The proof of 0.6.0 lacks the address and most headers. A repeat matches it only without such headers."""
+    return f"{proof} {caller.partition('~')[0]}"
+
+
+def _digest(exchange: Exchange, fields: object) -> str:
+    return sha256(exchange.upload.input + ascii(fields).encode()).hexdigest()
 
 
 def _even_out(exchange: Exchange, name: str, value: str) -> str:
@@ -61,4 +72,4 @@ def _even_out(exchange: Exchange, name: str, value: str) -> str:
         return value
     spec, host = exchange.shared.spec, re.sub(r":\d+\Z", "", value.lower())
     own = {split_address(each)[0].lower() for each in (spec.balancer, *spec.other_balancers)}
-    return "" if host in own or _UNNAMED_HOST.fullmatch(host) else host
+    return "" if host in own or _UNNAMED_HOST.fullmatch(host) else value.lower()

@@ -60,7 +60,7 @@ class Question:
     key: str = ""
     proof: str = ""
     first_proof: str = ""
-    """As 0.6.0 has stored it."""
+    """For a request that 0.6.0 has stored."""
     claim: str = ""
     """A random text. For ACCEPT, the one with which this host has answered a CLAIM that had none."""
     request: StoredRequest | None = None
@@ -100,11 +100,15 @@ def decode_reply(encoded: bytes) -> Reply:
     return replace(records.loads(Reply, line), data=data)
 
 
+def locate_counts(directory: Path, tag: str) -> Path:
+    return directory / f"stored-{tag}.counts"
+
+
 class StoreSocket:
     def __init__(self, directory: Path, service: str) -> None:
         """`directory` is that of the agents, in the cluster's runtime directory."""
         self.path = directory / f"stored-{make_tag(service)}.socket"
-        self._counts = self.path.with_suffix(".counts")
+        self._counts = locate_counts(directory, make_tag(service))
 
     def listen(self) -> socket.socket:
         self.path.unlink(missing_ok=True)

@@ -224,8 +224,11 @@ class StoredFiles:
                 log.warning("%s has version %d, so its request is left alone", path, document["version"])
                 return None
             if (request := records.decode(StoredRequest, document)).name == name and request.is_sound:
+                if request.outcome is not None and request.outcome.file_bytes > PIECE_BYTES:
+                    # A wrong size would take the room of all other requests.
+                    self._open_whole(name, Part.ANSWER, request.outcome.file_bytes).close()
                 return request
-        except (OSError, *records.DAMAGED) as error:
+        except (OSError, DamagedFileError, *records.DAMAGED) as error:
             if isinstance(error, OSError) and error.errno in _PASSING_ERRORS:
                 raise
         log.warning("%s is damaged, so its request has failed", path)
@@ -303,17 +306,23 @@ class NewFile:
             self._files.erase(Erase(self._name, self._part))
 
 
-def erase_abandoned(log_directory: Path, services: Collection[str]) -> None:
-    """Erase the expired requests of all other services. A record's last write is the beginning of its `keep_s`."""
-    used = {locate_store(log_directory, each) for each in services}
+def erase_abandoned(log_directory: Path, services: Collection[str]) -> list[str]:
+    """Erase the expired requests of all other services, and return the tags of those that have none left.
+
+    A record's last write is the beginning of its `keep_s`.
+    """
+    used, emptied = {locate_store(log_directory, each) for each in services}, []
     for directory in {each.parent for each in (log_directory / DIRECTORY_NAME).glob(f"*/{_LOCK}")} - used:
         if (lock := _lock(_open(directory / _LOCK, os.O_RDONLY))) is not None:
             # 0.6.0 has left the file empty.
             with lock, suppress(ValueError):
-                oldest = time.time() - float(lock.read())
-                for record in [each for each in directory.glob(f"*.{Part.RECORD}") if each.stat().st_mtime < oldest]:
+                oldest, found = time.time() - float(lock.read()), list(directory.glob(f"*.{Part.RECORD}"))
+                for record in (expired := [each for each in found if each.stat().st_mtime < oldest]):
                     for part in reversed(Part):
                         record.with_suffix(f".{part}").unlink(missing_ok=True)
+                if expired == found:
+                    emptied.append(directory.name.rpartition("-")[2])
+    return emptied
 
 
 def _read_piece(file: BinaryIO, offset: int, checksums: str) -> bytes:

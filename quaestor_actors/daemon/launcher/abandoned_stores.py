@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
+from quaestor_actors.adapters.connections.store_socket import locate_counts
 from quaestor_actors.adapters.records.stored_files import erase_abandoned
 from quaestor_actors.core.gateway import read_gateway
 from quaestor_actors.daemon.launcher.callbacks import Callbacks
@@ -18,8 +19,10 @@ BUSY_SHARE = 0.01
 
 
 class AbandonedStores:
-    def __init__(self, log_directory: Path, deploys: Deploys, callbacks: Callbacks, say: Callable[[str], None]) -> None:
-        self._directory, self._deploys, self._callbacks, self._say = log_directory, deploys, callbacks, say
+    def __init__(
+        self, logs: Path, runtime: Path, deploys: Deploys, callbacks: Callbacks, say: Callable[[str], None]
+    ) -> None:
+        self._logs, self._runtime, self._deploys, self._callbacks, self._say = logs, runtime, deploys, callbacks, say
         self._search: BackgroundCall[str] | None = None
         self._rests_until, self._failure = 0.0, ""
 
@@ -40,7 +43,8 @@ class AbandonedStores:
     def _erase(self, services: set[str]) -> str:
         began = time.monotonic()
         try:
-            erase_abandoned(self._directory, services)
+            for tag in erase_abandoned(self._logs, services):
+                locate_counts(self._runtime / "agents", tag).unlink(missing_ok=True)
         except OSError as error:
             return str(error)
         self._rests_until = began + (time.monotonic() - began) / BUSY_SHARE

@@ -68,6 +68,9 @@ def test__requests__are_shown__outlast_a_drain_and_a_power_cut__and_any_host_ans
     other, host = hosts
     (hold := tmp_path / "hold").touch()
     locations = [ask(host, "POST", f"/{number}")[1] for number in range(4)]
+    (removed := next(tmp_path.glob("a2/log/*/stored-requests")) / "Removed-0").mkdir()
+    for name in "lock", "expired.answer", "expired.record":
+        (removed / name).write_text("0.1")
 
     def list_states():
         return [json.loads(ask(other, "GET", each, "")[1])["state"] for each in locations]
@@ -98,6 +101,7 @@ def test__requests__are_shown__outlast_a_drain_and_a_power_cut__and_any_host_ans
     wait_until(lambda: ask(other, "GET", f"{locations[3]}/response", "wait=10") == (200, "/3"), what="the last answer")
     assert list_states() == ["done", "interrupted", "done", "done"]
     assert (tmp_path / "runs").read_text().split() == ["/0", "/1", "/2", "/3"]
+    wait_until(lambda: [each.name for each in removed.iterdir()] == ["lock"], what="an empty directory")
     told = "".join(each.read_text(errors="replace") for each in tmp_path.glob("a?/log/*/*") if each.is_file())
     assert "/_quaestor/requests/" in told
     assert not any(each[-32:] in told for each in locations)

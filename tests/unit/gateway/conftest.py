@@ -37,9 +37,9 @@ class Caller:
     def __init__(self, port, source="127.0.0.1"):
         self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE_S, (source, 0))
 
-    def send(self, line, *headers, body=b"", version="1.1"):
+    def send(self, line, *headers, body=b"", version="1.1", front="front"):
         length = [f"Content-Length: {len(body)}"] if body else []
-        head = "\r\n".join([f"{line} HTTP/{version}", "Host: front", *length, *headers, "\r\n"])
+        head = "\r\n".join([f"{line} HTTP/{version}", f"Host: {front}", *length, *headers, "\r\n"])
         self.socket.sendall(head.encode("latin-1") + body)
         self._method = line.split()[0]
         return self

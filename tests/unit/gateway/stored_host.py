@@ -15,7 +15,7 @@ ASYNC, JSON, WAIT = "Prefer: respond-async", "Accept: application/json", f"Prefe
 _PATIENT = f"""
 from quaestor_actors.gateway import disk
 disk.BEHIND_S = disk.PATIENCE_S = {PATIENCE_S}
-from quaestor_actors.gateway import stored_call
+from quaestor_actors.gateway import store, stored_call
 stored_call.PROMPT_S = {PATIENCE_S}
 """
 

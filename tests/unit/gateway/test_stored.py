@@ -239,7 +239,24 @@ def test__key__gives_its_location_only_to_the_same_caller__with_the_same_headers
         return host.ask("POST /", ASYNC, unique, kind, *headers, body=f"--{boundary}\r\nx".encode(), **options)
 
     assert submit_form("a").headers["Location"] == submit_form("b", source="127.0.0.2").headers["Location"]
-    assert submit_form("a", "X-Tenant: b").status == 422
+    assert {submit_form("a", each).status for each in ("X-Tenant: b", "Forwarded: for=192.0.2.2;host=b")} == {422}
+
+
+def test__key_of_0_6_0__matches_only_what_its_proof_covers(make_host):
+    host, key = make_host().start(), f"Idempotency-Key: {uuid4()}"
+
+    def repeat(*headers, **options):
+        return host.ask("POST /", ASYNC, key, *headers, front="localhost", **options)
+
+    location = repeat().headers["Location"]
+    assert (host.fetch(location).status, repeat("X-Tenant: b").status) == (200, 422)
+    host.kill()
+    record = json.loads(host.locate(location, "record").read_text())
+    proved = bytes.fromhex(record["input"]) + ascii([tuple(key.lower().split(": "))]).encode()
+    host.locate(location, "record").write_text(json.dumps(record | {"proof": hashlib.sha256(proved).hexdigest()}))
+    host.start()
+    assert (repeat().headers["Location"], repeat("X-Tenant: b").status) == (location, 422)
+    assert repeat(source="127.0.0.2").status == 422
 
 
 @pytest.mark.long

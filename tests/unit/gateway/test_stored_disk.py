@@ -15,6 +15,11 @@ from quaestor_actors.adapters.records.stored_files import erase_abandoned
 from quaestor_actors.core.gateway import Sign, read_signs
 
 STARTING_AHEAD = "stored_call.PROMPT_S, stored_call.SLOW_S = 0.1, 600"
+HANGING_ANSWERS = """
+from quaestor_actors.gateway import stored_exchange as own
+own.MAX_UNWRITTEN_BYTES, write = 0, own.NewFile.write
+own.NewFile.write = lambda file, size: (write(file, size), file.sync())
+"""
 
 
 def list_marks(host):
@@ -117,6 +122,39 @@ def test__slow_disk__has_requests_start_ahead__which_a_kill_and_an_end_leave_wai
     assert (host.gateway.wait(PATIENCE_S), count_started(), list_marks(host)) == (0, 0, [])
 
 
+@pytest.mark.long
+def test__gateway_that_is_replaced_while_its_disk_hangs__answers_for_its_successor(make_host):
+    host = make_host().start_on_lossy_disk(code="disk.BEHIND_S = store.BEHIND_S = 0.2")
+    old, running = host.gateway, host.hold()
+    host.disk.set(hangs=True)
+    host.member.released.set()
+    waiting = host.send("POST /waiting", ASYNC)
+    host.expect_log("the disk of the stored requests is behind")
+    host.start_on_lossy_disk()
+    old.terminate()
+    wait_until(lambda: not host.is_listening(old), what="the old gateway's end")
+    host.expect_log("the disk of the stored requests is behind")
+    assert (host.show(running)["state"], host.refuse("POST /", ASYNC)) == ("running", (503, "store_slow"))
+    host.disk.set()
+    assert [host.fetch(each).status for each in (running, waiting.read().headers["Location"])] == [200, 200]
+    assert old.wait(PATIENCE_S) == 0
+
+
+@pytest.mark.long
+def test__answer_without_room_for_a_hanging_disk__fails_in_time_for_its_member_to_finish(make_host):
+    host = make_host().start_on_lossy_disk(max_call_s=10.0, max_spool_bytes=0, code=HANGING_ANSWERS)
+    location = host.submit("POST /later/30")
+    wait_until(lambda: host.member.requests, what="the request at the member")
+    host.disk.set(hangs=True)
+    # The work takes more than half of the limit.
+    time.sleep(5.5)
+    host.member.released.set()
+    wait_until(lambda: host.member.ended, what="the end of the work")
+    host.expect_results(cancelled=1)
+    host.disk.set()
+    assert (host.fetch(location).status, host.ask("POST /").status) == (507, 200)
+
+
 def test__failed_sync_of_a_record__leaves_no_request_beside_the_repeat(make_host):
     host = make_host().start_on_lossy_disk()
     host.disk.set(fails_with=".record")
@@ -157,6 +195,7 @@ ODD = (
     {"caller": "\ud800"},
     {"id": "a\r\nb"},
     {"state": "done"},
+    {"state": "done", "outcome": {"status": 200, "file_bytes": 10**25}},
     {"state": "running"},
     {"state": "failed", "outcome": {"status": 999, "code": "odd"}},
 )
@@ -214,5 +253,7 @@ def test__requests_of_a_removed_service__are_erased_when_they_expire(make_host):
     host.kill()
     erase_abandoned(host.home / "log", ["Worker"])
     assert host.list_parts(old) == [".answer", ".record"]
-    erase_abandoned(host.home / "log", ())
+    assert erase_abandoned(host.home / "log", ()) == []
     assert (host.list_parts(old), host.list_parts(young)) == ([], [".answer", ".record"])
+    os.utime(host.locate(young, "record"), (0, 0))
+    assert erase_abandoned(host.home / "log", ()) == [young[-48:-40]]
