@@ -228,6 +228,11 @@ def _write_stored(stored: Result) -> list[str]:
         f"{stored.search(r"'interrupted': (\d+)")} were `interrupted`. While 10,000 requests wait, accepting one takes "
         f"{accept_ms} ms, and a poll {poll_ms} ms. That many add up to {max(stored.list_measured('growth')):.0f} MB to "
         f"the gateway, which then starts within {max(stored.list_measured('its start')):.1f} s.",
+        f"While 2,000 clients wait, the pool answers {min(stored.list_measured('clients wait')):.0%} of the calls that "
+        f"it answers with none. While the disk hangs for 8 s, {stored.list_measured('disk hangs')[0]:.0f} of 4 plain "
+        "requests are answered. A soak of 20 minutes with overload, busy CPUs and a slow disk ends "
+        f"{stored.list_measured('in a soak')[0]:.0f} members, and {stored.search(r'soak, (.*) plain')} plain requests "
+        "are answered.",
     )
 
 
