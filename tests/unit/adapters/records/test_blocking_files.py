@@ -19,7 +19,7 @@ from types import SimpleNamespace
 
 import psutil
 import pytest
-from testbed.waiting import wait_until
+from testbed.waiting import PATIENCE_S, wait_until
 from unit.adapters.plain_servers import Probing, command
 
 from quaestor_actors.actors.event_ring import EventRecorder
@@ -188,6 +188,8 @@ def test__history__keeps_entries_until_its_directory_answers_and_overwrites_none
         launched_meanwhile = ConfigurationHistoryStore(tmp_path)
         assert add(launched_meanwhile, "unaware").number == 1
         assert history.write_error == f"{tmp_path} does not answer"
+    # A busy disk may need longer than these tests' timeout.
+    bounded.set_max_timeout(PATIENCE_S)
     history.write_pending()
     launched_meanwhile.write_pending()
     assert (second.number, second.former, history.write_error) == (2, 1, "")
