@@ -119,11 +119,14 @@ class Lender(BaseRouter):
             places |= told.result() if told.done() else {}
         return [places.get(each, 1) for each in numbers]
 
+    def count_slots(self) -> int:
+        return sum(each.capacity for each in self.watch.picker.members)
+
     def estimate_wait_s(self) -> float:
         """Return how long a new call would wait, by this lender's calls. The oldest also shows those of others."""
         with self.watch.lock:
             waiting, oldest_s = self.watch.slots.measure_waiting(time.monotonic())
-            slots = sum(each.capacity for each in self.watch.picker.members)
+            slots = self.count_slots()
         # The median, so that one long call does not send all callers away for long.
         durations = sorted(self._durations) or [0.0]
         return max(oldest_s, waiting * durations[(len(durations) - 1) // 2] / max(1, slots))

@@ -120,7 +120,7 @@ class Store:
         until = monotonic() + TIMEOUT_S
         while (reply := await self._ask_owner(question)) is None:
             if self.disk.is_behind:
-                raise Refusal.of(self.explain_lack(TimeoutError()))
+                raise Refusal.of(self.explain_delay())
             if self._failure or monotonic() > until:
                 raise refuse_without_store(self._failure or "their owner does not answer")
             await asyncio.sleep(RECHECK_S)
@@ -132,14 +132,21 @@ class Store:
         """Return why this gateway takes no new request now, whatever the owner says."""
         if not self._spec.is_async:
             return refuse_without_store(_NOT_ASYNC).outcome
-        return self.explain_lack(TimeoutError()) if self.disk.is_behind else None
+        return self.explain_delay() if self.disk.is_behind else None
 
     def explain_lack(self, cause: OSError | str) -> Outcome:
-        """Return the refusal for a lack of room or of time, and have `status` and `doctor` know of it."""
-        text = cause if isinstance(cause, str) else f"the gateway cannot write to its disk: {cause.strerror or cause}"
-        sign, lack = Sign.STORE_FULL, Outcome(status=HTTPStatus.SERVICE_UNAVAILABLE, code="no_room", text=text)
+        """Return the refusal for a lack of room, or for a timeout."""
         if isinstance(cause, TimeoutError):
-            sign, lack = Sign.STORE_SLOW, _SLOW
+            return self.explain_delay()
+        text = cause if isinstance(cause, str) else f"the gateway cannot write to its disk: {cause.strerror or cause}"
+        return self._report(Sign.STORE_FULL, Outcome(status=HTTPStatus.SERVICE_UNAVAILABLE, code="no_room", text=text))
+
+    def explain_delay(self) -> Outcome:
+        """Return the refusal for a disk that is behind."""
+        return self._report(Sign.STORE_SLOW, _SLOW)
+
+    def _report(self, sign: Sign, lack: Outcome) -> Outcome:
+        """Have `status`, `doctor` and the log know of a refusal."""
         self._shared.signs.record(sign, self.files.directory.parent)
         if monotonic() >= self._logged_at + LOG_INTERVAL_S:
             self._logged_at = monotonic()
@@ -197,7 +204,7 @@ class Store:
         reply = None if self._is_ending() else await self._ask_owner(Question(verb=Verb.HAND_OVER))
         if reply is not None and reply.lack is not None:
             # `status` shows only this gateway.
-            self.explain_lack(TimeoutError())
+            self.explain_delay()
         if monotonic() < self._handed_over_at + SUCCESSOR_S:
             return
         if (lock := await self.disk.reading.run(self.files.lock, self._spec.keep_s)) is None:

@@ -92,7 +92,7 @@ class StoredCalls:
         try:
             while True:
                 if self._store.disk.is_behind:
-                    self._store.explain_lack(TimeoutError())
+                    self._store.explain_delay()
                     self._slow_down()
                 if (ledger := self._store.ledger) is None or not self._may_start:
                     self._put_off(kept=self.running)
@@ -148,7 +148,7 @@ class StoredCalls:
 
     def _start_ahead(self, ledger: Ledger) -> None:
         """Each call is new to the queue. That cannot see the backlog, and would let no younger call pass."""
-        slots = max(1, sum(each.capacity for each in self._lender.watch.picker.members))
+        slots = max(1, self._lender.count_slots())
         while len(self._tasks) - len(self.running) < AHEAD_PER_SLOT * slots:
             self._upcoming = self._upcoming or self._take_turns(ledger)
             if (name := next(self._upcoming, None)) is None:

@@ -110,7 +110,7 @@ class StoredExchange(BaseExchange):
     def refuse(self, refusal: Refusal) -> None:
         if refusal.status is HTTPStatus.REQUEST_TIMEOUT:
             # The slow caller is the disk.
-            self._give_up(self._store.explain_lack(TimeoutError()).text)
+            self._give_up(self._store.explain_delay().text)
             return
         if refusal.detail:
             self._log(str(refusal.status.value), refusal.detail)

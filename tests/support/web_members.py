@@ -163,6 +163,11 @@ class _Handler(BaseHTTPRequestHandler):
         self.server.released.wait(PATIENCE_S)
         self.answer_zeros()
 
+    def answer_working(self):
+        """Its path is `/working/SECONDS/MEGABYTES`."""
+        time.sleep(float(self.path.split("/")[2]))
+        self.answer_zeros()
+
     def answer_zeros(self):
         self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
         for _ in range(int(self.path.rpartition("/")[2])):

@@ -20,9 +20,9 @@ BUSY_SHARE = 0.01
 
 class AbandonedStores:
     def __init__(
-        self, logs: Path, runtime: Path, deploys: Deploys, callbacks: Callbacks, say: Callable[[str], None]
+        self, logs: Path, agents: Path, deploys: Deploys, callbacks: Callbacks, say: Callable[[str], None]
     ) -> None:
-        self._logs, self._runtime, self._deploys, self._callbacks, self._say = logs, runtime, deploys, callbacks, say
+        self._logs, self._agents, self._deploys, self._callbacks, self._say = logs, agents, deploys, callbacks, say
         self._search: BackgroundCall[str] | None = None
         self._rests_until, self._failure = 0.0, ""
 
@@ -44,7 +44,7 @@ class AbandonedStores:
         began = time.monotonic()
         try:
             for tag in erase_abandoned(self._logs, services):
-                locate_counts(self._runtime / "agents", tag).unlink(missing_ok=True)
+                locate_counts(self._agents, tag).unlink(missing_ok=True)
         except OSError as error:
             return str(error)
         self._rests_until = began + (time.monotonic() - began) / BUSY_SHARE

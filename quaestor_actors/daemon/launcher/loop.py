@@ -95,7 +95,7 @@ class Launcher:
         self._deploys = deploys = Deploys(spec, source or NO_SOURCE, Trials(history, secrets, say), hooks, callbacks)
         self._hosts: HostServices | None = None
 
-        self._abandoned = AbandonedStores(places.logs, places.runtime, deploys, callbacks, say)
+        self._abandoned = AbandonedStores(places.logs, places.agents, deploys, callbacks, say)
         self._shutdown = Shutdown(deploys, manager, narrator, callbacks, trees.send)
         self._polls = FilePolls((setup.files, self._commands, secrets, trees, deploys.watcher), callbacks)
 

@@ -143,12 +143,10 @@ def test__gateway_that_is_replaced_while_its_disk_hangs__answers_for_its_success
 @pytest.mark.long
 def test__answer_without_room_for_a_hanging_disk__fails_in_time_for_its_member_to_finish(make_host):
     host = make_host().start_on_lossy_disk(max_call_s=10.0, max_spool_bytes=0, code=HANGING_ANSWERS)
-    location = host.submit("POST /later/30")
+    # The work takes more than half of the limit.
+    location = host.submit("POST /working/5.5/30")
     wait_until(lambda: host.member.requests, what="the request at the member")
     host.disk.set(hangs=True)
-    # The work takes more than half of the limit.
-    time.sleep(5.5)
-    host.member.released.set()
     wait_until(lambda: host.member.ended, what="the end of the work")
     host.expect_results(cancelled=1)
     host.disk.set()
