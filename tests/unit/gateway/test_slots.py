@@ -57,13 +57,15 @@ def test__shortest_first__small_body_passes_a_large_one__also_without_a_length(m
 
 @pytest.mark.long
 def test__gateway__does_without_a_balancer__only_if_no_other_client_has_had_a_slot(make_pool):
-    alone, shared = make_pool(max_wait_s=2), make_pool(max_wait_s=2)
-    with Balancers([shared.address]) as balancers, balancers.slot("Worker", timeout=20):
-        wait_until(lambda: not ask_service(shared).has_only_gateway, what="the news")
+    alone, shared = make_pool(), make_pool()
+    with Balancers([shared.address]) as balancers:
+        with balancers.slot("Worker", timeout=20):
+            wait_until(lambda: not ask_service(shared).has_only_gateway, what="the news")
+        shared.expect_results(answered=1)
     for pool, status in (alone, 200), (shared, 504):
         assert pool.send("GET /").read().status == 200
         pool.running.close()
-        assert pool.send("GET /").read().status == status
+        assert pool.send("GET /", "Request-Timeout: 1").read().status == status
 
 
 def ask_service(pool):
